@@ -31,7 +31,7 @@ from __future__ import annotations
 
 import sys
 from array import array
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, cast
 
 from quorate.consistency.merkle.ports import Message, Place
@@ -88,18 +88,26 @@ def _size_of_row(row: Any) -> int:
 # --- fields ---------------------------------------------------------------------------------------
 
 
-def number_of(source: Message, name: str, top: int = 1 << 53) -> int:
-    value = source.get(name)
-    if type(value) is not int or not 0 <= value <= top:
-        raise Malformed(f"an exchange message's {name!r} is not a number up to {top}")
+def _field(
+    source: Message, name: str, kind: type, what: str, fits: Callable[[Any], object] | None = None
+) -> Any:
+    """Return a field of type `kind` that passes `fits`. `what` describes it in the error."""
+    value: Any = source.get(name)
+    if type(value) is not kind or (fits and not fits(value)):
+        raise Malformed(f"an exchange message's {name!r} is not {what}")
     return value
+
+
+def _are_numbers(rows: Iterable[Any], least: int = 0) -> bool:
+    return all(type(row) is int and row >= least for row in rows)
+
+
+def number_of(source: Message, name: str, top: int = 1 << 53) -> int:
+    return _field(source, name, int, f"a number up to {top}", lambda value: 0 <= value <= top)
 
 
 def text_of(source: Message, name: str) -> str:
-    value = source.get(name)
-    if not isinstance(value, str):
-        raise Malformed(f"an exchange message's {name!r} is not a string")
-    return value
+    return _field(source, name, str, "a string")
 
 
 def key_of(source: Message, name: str) -> str | None:
@@ -107,13 +115,12 @@ def key_of(source: Message, name: str) -> str | None:
 
 
 def place_of(source: Message, name: str) -> Place | None:
-    value = source.get(name)
-    if value is None:
+    if source.get(name) is None:
         return None
-    rows = cast("list[Any]", value) if isinstance(value, list) else []
-    if len(rows) != 3 or not all(type(row) is int and row >= 0 for row in rows):
-        raise Malformed(f"an exchange message's {name!r} is not an offset in a state")
-    return rows[0], rows[1], rows[2]
+    what = "an offset in a state"
+    return tuple(
+        _field(source, name, list, what, lambda rows: len(rows) == 3 and _are_numbers(rows))
+    )
 
 
 def plain_of(source: Message, name: str) -> Any | None:
@@ -129,10 +136,7 @@ def long_of(answer: Message) -> list[str]:
 
 
 def bytes_of(source: Message, name: str) -> bytes:
-    value = source.get(name)
-    if not isinstance(value, bytes):
-        raise Malformed(f"an exchange message's {name!r} is not bytes")
-    return value
+    return _field(source, name, bytes, "bytes")
 
 
 def digests_of(source: Message, name: str, count: int | None = None) -> array[int]:
@@ -144,42 +148,27 @@ def digests_of(source: Message, name: str, count: int | None = None) -> array[in
 
 
 def vector_of(source: Message, name: str) -> dict[int, int]:
-    value = source.get(name)
-    if not isinstance(value, dict):
-        raise Malformed(f"an exchange message's {name!r} is not a vector")
-    vector = cast("dict[Any, Any]", value)
-    if not all(type(a) is int and type(s) is int and a >= 0 <= s for a, s in vector.items()):
-        raise Malformed(f"an exchange message's {name!r} is not a vector of positions")
-    return cast("dict[int, int]", vector)
+    what = "a vector of positions"
+    return _field(source, name, dict, what, lambda rows: _are_numbers((*rows, *rows.values())))
 
 
 def actors_of(source: Message, name: str) -> tuple[int, ...]:
-    value = source.get(name)
-    rows = cast("list[Any]", value) if isinstance(value, list) else []
-    if not rows or not all(type(row) is int and row > 0 for row in rows):
-        raise Malformed(f"an exchange message's {name!r} is not a list of actors")
-    return tuple(rows)
+    what = "a list of actors"
+    return tuple(_field(source, name, list, what, lambda rows: rows and _are_numbers(rows, 1)))
 
 
 def strings_of(source: Message, name: str) -> list[str]:
-    value = source.get(name)
-    if not isinstance(value, list):
-        raise Malformed(f"an exchange message's {name!r} is not a list")
-    rows = cast("list[Any]", value)
-    if not all(isinstance(row, str) for row in rows):
-        raise Malformed(f"an exchange message's {name!r} is not a list of strings")
-    return cast("list[str]", rows)
+    what = "a list of strings"
+    return _field(source, name, list, what, lambda rows: all(type(row) is str for row in rows))
 
 
 def map_of(source: Message, name: str, kind: type, most: int = STORES_MAX_STORES) -> dict[str, Any]:
     """A map from store names to `kind`."""
-    value = source.get(name)
-    if not isinstance(value, dict) or len(cast("dict[Any, Any]", value)) > most:
-        raise Malformed(f"an exchange message's {name!r} is not a map of up to {most} stores")
-    rows = cast("dict[Any, Any]", value)
+    what = f"a map of up to {most} stores"
+    rows: dict[Any, Any] = _field(source, name, dict, what, lambda rows: len(rows) <= most)
     if not all(isinstance(store, str) and type(row) is kind for store, row in rows.items()):
         raise Malformed(f"an exchange message's {name!r} does not have one value for each store")
-    return cast("dict[str, Any]", rows)
+    return rows
 
 
 # --- small numbers, packed ------------------------------------------------------------------------
@@ -231,11 +220,8 @@ def partitions_of(source: Message, name: str) -> list[int]:
 
 def entries_of(source: Message, store: str) -> list[list[Any]]:
     """The states of a message as [store, key, state], for `absorb`."""
-    value = source.get("states")
-    if not isinstance(value, list):
-        raise Malformed("an exchange message's states are not a list")
     entries: list[list[Any]] = []
-    for row in cast("list[Any]", value):
+    for row in _field(source, "states", list, "a list"):
         match row:
             case [str(key), bytes(data)]:
                 entries.append([store, key, codec.loads(data, depth_max=STATE_DEPTH)])

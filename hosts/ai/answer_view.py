@@ -32,6 +32,7 @@ from quorate.hosts.ai.events import (
     ThinkingDelta,
     ToolProgress,
 )
+from quorate.hosts.ai.files import all_parts
 from quorate.hosts.ai.question_ids import digest, set_view, view_in
 from quorate.hosts.ai.stored_events import PAGE_BYTES_MAX, Stored, bounded, bounded_args, stored
 
@@ -136,7 +137,7 @@ def _with_clipped_results(message: ModelMessage, chars: int | None) -> ModelMess
 def _values(messages: Sequence[ModelMessage]) -> dict[str, Any]:
     """Return the values of the messages that a view can refer to, by their digests."""
     values: list[Any] = []
-    for part in (part for message in messages for part in message.parts):
+    for part in all_parts(messages):
         if isinstance(part, BaseToolCallPart):
             values += [part.args, part.args_as_dict()]
         elif isinstance(part, FilePart):

@@ -14,7 +14,7 @@ from pydantic_ai.exceptions import ModelHTTPError
 from pydantic_ai.models import ModelRequestContext
 
 from quorate.core.coordination.guards.limit import Limit
-from quorate.hosts.ai.files import chars_of
+from quorate.hosts.ai.files import all_parts, chars_of
 
 CHARS_PER_TOKEN: Final = 3
 """Lower than the figure for English, because an overestimate is refunded."""
@@ -28,9 +28,8 @@ def guess(request: ModelRequestContext) -> int:
     chars = chars_of(getattr(messages[-1], "instructions", "")) if messages else 0
     for tool in (*asked.function_tools, *asked.output_tools):
         chars += chars_of([tool.name, tool.description, tool.parameters_json_schema])
-    for message in messages:
-        for part in message.parts:
-            chars += chars_of([getattr(part, "content", ""), getattr(part, "args", "")])
+    for part in all_parts(messages):
+        chars += chars_of([getattr(part, "content", ""), getattr(part, "args", "")])
     settings: dict[str, Any] = {**(request.model.settings or {}), **(request.model_settings or {})}
     return chars // CHARS_PER_TOKEN + (settings.get("max_tokens") or OUTPUT_TOKENS)
 

@@ -194,7 +194,7 @@ class Shortener(AbstractCapability[Any]):
         if not (is_refused or is_replay):  # a stored run may have repeated other requests too
             # Some servers report a file that they cannot read as their own failure.
             ended = (one for _, group in by_question(sent) if _ended_early(group) for one in group)
-            if all(files.described(part) is part for message in ended for part in message.parts):
+            if all(files.described(part) is part for part in files.all_parts(ended)):
                 return
         for omit, text in (
             (_without_ended, "without the exchanges that failed or were stopped"),
@@ -245,7 +245,7 @@ def _described(messages: Sequence[ModelMessage], ctx: RunContext[Any]) -> list[M
     own = (one.kind == "response" and one.run_id == ctx.run_id for one in messages)
     stop = next((at for at, is_own in enumerate(own) if is_own), len(messages))
     # The question may share its message with the results of an answer that failed.
-    parts = [part for one in messages[:stop] for part in one.parts]
+    parts = list(files.all_parts(messages[:stop]))
     question = next((one for one in reversed(parts) if isinstance(one, UserPromptPart)), None)
 
     def changed(part: Any) -> Any:

@@ -148,7 +148,7 @@ def messages_of(event: Event) -> list[ModelMessage]:
 
 def started_results(messages: Sequence[ModelMessage]) -> list[BaseToolReturnPart[Any, Any]]:
     """Return the results of the calls that have started."""
-    parts = (part for message in messages for part in message.parts)
+    parts = files.all_parts(messages)
     return [p for p in parts if isinstance(p, BaseToolReturnPart) and p.content != NOT_STARTED]
 
 
@@ -225,7 +225,7 @@ def entry_of(event: Any, place: int) -> Entry:
             except ValueError as error:
                 raise UsageError(f"an exchange cannot be read: {error!s:.300}") from error
             chars = sum(len(line) for _, line in lines)
-            for part in (part for message in messages for part in message.parts):
+            for part in files.all_parts(messages):
                 if isinstance(part, UserPromptPart):
                     chars += files.chars_of(part.content) - len(files.shown(part.content))
             stored, size_bytes = files.references(messages), len(text.encode())

@@ -6,7 +6,7 @@ its place, with a reference in its metadata. The model gets that text if the fil
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from hashlib import sha256
 from typing import Any, Final, NamedTuple, cast
@@ -20,6 +20,8 @@ from pydantic_ai.messages import (
     FileUrl,
     ModelMessage,
     ModelRequest,
+    ModelRequestPart,
+    ModelResponsePart,
     TextContent,
     UploadedFile,
     UserContent,
@@ -146,11 +148,16 @@ def reference(item: object) -> File | None:
         return None
 
 
-def _items(messages: Sequence[ModelMessage]) -> Iterator[UserContent]:
+def all_parts(messages: Iterable[ModelMessage]) -> Iterator[ModelRequestPart | ModelResponsePart]:
+    """Yield the parts of all messages, in order."""
     for message in messages:
-        for part in message.parts:
-            if isinstance(part, UserPromptPart) and not isinstance(part.content, str):
-                yield from part.content
+        yield from message.parts
+
+
+def _items(messages: Sequence[ModelMessage]) -> Iterator[UserContent]:
+    for part in all_parts(messages):
+        if isinstance(part, UserPromptPart) and not isinstance(part.content, str):
+            yield from part.content
 
 
 def _mapped(

@@ -39,6 +39,7 @@ from quorate.hosts.ai.conversation import (
     started_results,
 )
 from quorate.hosts.ai.durable_backend import Durability, tool_result
+from quorate.hosts.ai.files import all_parts
 from quorate.hosts.ai.stream_errors import is_permanent
 from quorate.hosts.ai.toolsets import custom_wrappers, is_repeatable, overrides_hooks
 
@@ -111,7 +112,7 @@ class Draft(AbstractCapability[Any]):
         messages = messages_of(stored or self._event())
         if isinstance(messages[-1], ModelResponse):  # it has been closed before
             messages.pop()
-        parts = (part for message in messages for part in message.parts)
+        parts = all_parts(messages)
         rest = text[sum(len(part.content) for part in parts if isinstance(part, TextPart)) :]
         ending = ModelResponse([TextPart(f"{rest}\n\n{mark}" if rest else mark)])
         if is_permanent(error):
@@ -148,7 +149,7 @@ class Draft(AbstractCapability[Any]):
 
     def on_request(self) -> None:
         """Save the results as the model gets them, if any tool has run."""
-        parts = (part for message in self._messages for part in message.parts)
+        parts = all_parts(self._messages)
         if self._results or any(isinstance(part, NativeToolReturnPart) for part in parts):
             self._save(self._event)
 
@@ -206,7 +207,7 @@ def has_failed_specialist(event: Event) -> bool:
 def with_calls_not_run(steps: list[str], draft: Event) -> Event:
     """Return a draft in which the interrupted calls of these steps have had no effect."""
     messages = messages_of(draft)
-    for part in (part for message in messages for part in message.parts):
+    for part in all_parts(messages):
         if type(part) is ToolReturnPart and part.content == UNKNOWN.content:
             call = f"/{part.tool_name}/{part.tool_call_id}/call/"
             if any(call in step for step in steps):

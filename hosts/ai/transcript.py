@@ -16,6 +16,7 @@ from pydantic_ai.messages import ModelMessage
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import Fenced, Unavailable, Unreadable
 from quorate.core.group.fingerprints import Attempt, attempting
+from quorate.core.system.tasks import resolve
 from quorate.hosts.ai import files
 from quorate.hosts.ai.conversation import Conversation, Event, replaces
 
@@ -231,8 +232,8 @@ def in_turn(
         transient = error is not None and (not began or isinstance(error, Unavailable))
         if transient and activation.alive and attempts < ATTEMPTS_MAX:
             context.group.scheduler.call_later(BACKOFF_S, post)
-        elif not ended.done():
-            ended.set_result(error)
+        else:
+            resolve(ended, error)
 
     post()
     return ended

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.core.errors import Timeout
 from quorate.core.system.clock import NO_TIMER
+from quorate.core.system.tasks import resolve
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.model.context import AgentContext
@@ -46,8 +47,8 @@ class BackupBarrier:
     def leave(self) -> None:
         """Mark the end of a strong commit, including its local part."""
         self._inside -= 1
-        if not self._inside and self._quiet is not None and not self._quiet.done():
-            self._quiet.set_result(None)
+        if not self._inside:
+            resolve(self._quiet)
 
     async def hold(self, by: int, seconds: float) -> bool:
         """Block new strong commits for at most `seconds`, and wait for those in flight.
@@ -74,6 +75,5 @@ class BackupBarrier:
         ended, self._by, self._ended = self._ended, 0, None
         self._timer.cancel()
         self._timer = NO_TIMER
-        if ended is not None and not ended.done():
-            ended.set_result(None)
+        resolve(ended)
         return True

@@ -20,6 +20,7 @@ from pydantic_ai.ui import UIEventStream
 
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.hosts.ai import files
+from quorate.hosts.ai.files import all_parts
 from quorate.hosts.ai.values import Approval
 
 Json = dict[str, Any]
@@ -141,8 +142,9 @@ def content_of(messages: Sequence[ModelMessage], content_fields: Iterator[Conten
     """
     content: Content = []
     names = (field.name for field in content_fields if field.is_file)
-    parts = (part for message in messages for part in message.parts)
-    for prompt in (part.content for part in parts if isinstance(part, UserPromptPart)):
+    for prompt in (
+        part.content for part in all_parts(messages) if isinstance(part, UserPromptPart)
+    ):
         for item in [prompt] if isinstance(prompt, str) else prompt:
             if isinstance(item, BinaryContent):
                 name = next(names, None)
