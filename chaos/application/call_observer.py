@@ -47,7 +47,13 @@ LISTINGS = ("range", "keys", "list", "watch", "take", "campaign")
 WRITES = ("put", "delete", "update", "operate")
 OPTIONS = ("timeout", "consistency", "delivery", "priority", "request_id", "retry", "on_cancel")
 BLOCKS = {"__aenter__": "enter", "__aexit__": "exit"}
-_HOST_ID_PATHS = ("_group.host_id", "_plane.host_id", "_transport.host_id", "_host_id")
+_HOST_ID_PATHS = (
+    "_group.host_id",
+    "_service._group.host_id",
+    "_plane.host_id",
+    "_transport.host_id",
+    "_host_id",
+)
 _PROXY_MODULES = (
     *(f"quorate.hosts.agents.messaging.{name}" for name in ("proxy", "invocation")),
     "quorate.core.calls.background_calls",
