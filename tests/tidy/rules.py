@@ -150,7 +150,7 @@ SHELLS: dict[str, str] = {
         f"core/coordination/{name}.py": _CALLERS
         for name in (
             *("background_release", "barriers", "cancel_scope", "claims", "id_sequences"),
-            *("guard_and_barrier_rows", "leases", "mirror", "name_keeper"),
+            *("guard_and_barrier_rows", "key_pages", "leases", "mirror", "name_keeper"),
         )
     },
     "core/group/history_reader.py": _CALLERS,
