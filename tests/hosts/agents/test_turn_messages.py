@@ -17,7 +17,7 @@ from quorate.hosts.agents.reminders import durable_messages
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
 from quorate.hosts.agents.state import commit as commit_module
 from quorate.hosts.agents.state.buffer import StrongLimits
-from quorate.hosts.api import agents as agents_module
+from quorate.hosts.api import agent_service
 from quorate.hosts.queues import outbox
 from tests.async_tests import run_test
 
@@ -404,7 +404,7 @@ BUGS = {
     any_tell: (CommitSharing, "may_overlap", lambda *_: False),
     priorities: (DurableMessages, "_enqueue", DurableMessages.__base__._enqueue),
     failures: (guaranteed_tells, "TURN_RETRY", guaranteed_tells.RETRY),
-    start_by_another_host: (agents_module, "encode_start", lambda *_: b""),
+    start_by_another_host: (agent_service, "encode_start", lambda *_: b""),
     shared_commits: (GuaranteedSender, "keep_behind", lambda *_: None),
     failed_shared_commit: (DurableMessages, "_may_start", lambda *_: True),
 }
