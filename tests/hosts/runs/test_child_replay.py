@@ -252,7 +252,7 @@ OUTLASTS = test_the_result_of_a_job_outlasts_its_queue
             lambda *_: uuid.uuid4().hex,
             lambda: run_test(ASKS_ONCE, by_name=False),
         ),
-        ("run.current_scope", nothing, test_a_body_sends_to_a_run_once),
+        ("run_handle_service.current_scope", nothing, test_a_body_sends_to_a_run_once),
         ("call_scopes.BodyScope.job_result", unrecorded, lambda: run_test(OUTLASTS, fails=False)),
         (
             "children.Children.cancel_awaited",
