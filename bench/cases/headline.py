@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import chain
 from typing import Any, ClassVar, NamedTuple
 
 from quorate.bench import paired_ratios
@@ -65,6 +66,8 @@ ROUNDS: tuple[tuple[Case, ...], ...] = (
     (Case("eventual publish", "publish", 192, "eventual"),),
 )
 """The cases that alternate with each other. Those that are divided are neighbours."""
+LOADS = {f"{case.name}, {case.callers}": case for case in chain(*ROUNDS) if case.system == OURS}
+"""quorate's cases, by the names that the tools take."""
 RATIOS: dict[str, tuple[Case, Case, Callable[[Sequence[Load]], list[float]]]] = {
     "write_vs_etcd": (PUT, ETCD_PUT, paired_ratios.latencies),
     "writes_vs_etcd": (PUTS, ETCD_PUTS, paired_ratios.rates),

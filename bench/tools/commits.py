@@ -19,6 +19,7 @@ from typing import Any
 
 from quorate.bench import paired_ratios
 from quorate.bench.cases import headline
+from quorate.bench.cases.headline import LOADS
 from quorate.bench.plan import FULL
 from quorate.bench.report.blocks import Table
 from quorate.bench.report.figures import cells
@@ -47,12 +48,6 @@ STEPS: dict[str, tuple[str, dict[str, Any]]] = {
     },
 }
 """The command of the step worker and its arguments, by the name of the case."""
-LOADS = {
-    f"{case.name}, {case.callers}": case
-    for cases in headline.ROUNDS
-    for case in cases
-    if case.system == headline.OURS
-}
 CPU = "CPU time"
 Burst = Callable[[], Awaitable[dict[str, float]]]
 

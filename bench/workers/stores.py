@@ -62,8 +62,6 @@ class StoreCommands(HostCommands):
 
     def _reading(self, level: str, bound_ms: int = 0) -> Call:
         store, session = self.store, self._session
-        if level == "default":
-            return store.get
         if level == "session":
             return lambda key: store.get(key, level="session", session=session)
         if level == "bounded":
@@ -77,7 +75,7 @@ class StoreCommands(HostCommands):
         store, value, session = self.store, self.value, self._session
         keys = self.own if level in ("eventual", "session") else self.keys
         count = len(keys)
-        if level in ("eventual", "contended"):
+        if level == "eventual":
             return lambda n: store.put(keys[n % count], value)
         if level == "crdt":
             handles = [self.counters.pn_counter(key) for key in keys]

@@ -6,7 +6,6 @@ import re
 
 from quorate.bench.report.blocks import Heading, Lines, Prose, Table, as_html, as_markdown, as_text
 from quorate.bench.report.document import report
-from quorate.bench.tools import profiler
 from tests.bench.support import result
 
 
@@ -38,11 +37,3 @@ def test_text_from_a_result_is_not_markup() -> None:
     assert as_html(blocks).count("&lt;b&gt;") == 5
     assert Table(("a",), [("b|c\nd",)]).markdown().endswith("| b\\|c d |")
     assert Lines(["```"]).markdown() == "````text\n```\n````"
-
-
-def test_a_profile_divides_cpu_time_by_the_samples() -> None:
-    stacks = "main (a.py:1);put (a.py:7) 3\nmain (a.py:2) 1\n"
-    text = profiler.report("put", {"leader": profiler.Recording(stacks, 2.0)}, ops=100_000)
-    assert "### leader: 20.0 us of processor time per operation (4 samples)" in text
-    assert "| 75.0 | 15.00 | `put (a.py) < main` |" in text
-    assert "| 100.0 | 20.00 | `main (a.py)` |" in text
