@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from quorate.bench.machine_info import disk
 from quorate.bench.paired_ratios import Figure
@@ -23,7 +23,6 @@ from quorate.bench.systems.quorate_kv import QuorateGroup
 from quorate.chaos.process.errors import ChildFailed
 
 SYNC_PROBE_S = 0.2
-Kind = TypeVar("Kind", bound=System | AgentSystem)
 
 
 class DidNotStart(ChildFailed):
@@ -92,7 +91,9 @@ class Context:
                 self.agent_systems = [each for each in self.agent_systems if each is not kind]
 
     @asynccontextmanager
-    async def running(self, make: Callable[[], Kind]) -> AsyncGenerator[Kind]:
+    async def running[Kind: System | AgentSystem](
+        self, make: Callable[[], Kind]
+    ) -> AsyncGenerator[Kind]:
         """Start a system in an empty folder. Afterwards, stop it and remove its data."""
         system = make()
         async with self.fresh_folder(system.name) as folder:
@@ -104,7 +105,7 @@ class Context:
                 await system.stop()
 
     @asynccontextmanager
-    async def running_together(
+    async def running_together[Kind: System | AgentSystem](
         self, kinds: Iterable[type[Kind]]
     ) -> AsyncGenerator[dict[str, Kind]]:
         """Run several systems at once, and yield those that started, by name."""

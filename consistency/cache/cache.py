@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar, Unpack
+from typing import Any, Unpack
 
 from quorate.consistency.cache import options as cache_options
 from quorate.consistency.cache.cache_commands import Applied, CacheCommands
@@ -45,7 +45,6 @@ from quorate.core.values import codec
 from quorate.core.values.typed import D, results
 from quorate.core.values.typed.defaults import own_copy
 
-T = TypeVar("T")
 type MaybeAwaitable[T] = Awaitable[MaybeAwaitable[T]] | T
 """Recursive, because mypy cannot infer `T` from an awaitable for `Awaitable[T] | T`."""
 COMPUTE_S = 60.0
@@ -117,7 +116,7 @@ class Cache(PublicApi):
 
     # --- calls -----------------------------------------------------------------------------------
 
-    async def get_or_compute(
+    async def get_or_compute[T](
         self,
         key: str,
         fn: Callable[[], MaybeAwaitable[T]],

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from quorate.core.calls.pagination import (
     ALL_ROWS,
@@ -19,10 +19,8 @@ from quorate.core.calls.pagination import (
 )
 from quorate.core.errors import QuorateError
 
-T = TypeVar("T")
 
-
-class LocalPages(Page[T]):
+class LocalPages[T](Page[T]):
     """A `Page` read from this host's memory, which may be stale.
 
     Awaiting it or using `async for` works as for `Pages`, and first catches up with every change

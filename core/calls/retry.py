@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from copy import copy
 from dataclasses import KW_ONLY, dataclass
 from types import TracebackType, UnionType
-from typing import Any, Final, TypeVar, TypeVarTuple, cast, get_args
+from typing import Any, Final, cast, get_args
 
 from quorate.core.errors import (
     AgentError,
@@ -28,8 +28,6 @@ from quorate.core.errors import (
     UsageError,
 )
 
-R = TypeVar("R")
-Ts = TypeVarTuple("Ts")
 DELAY_MAX_S: Final = 10
 """The default of `delay_max`, unless `delay` is longer."""
 ErrorClasses = type[Exception] | tuple[type[Exception], ...] | UnionType
@@ -89,7 +87,7 @@ class Retry:
         more = "" if self.on is Exception else f", on={names}"
         return f"Retry({self.tries}, delay={self.delay:g}, delay_max={self.delay_max:g}{more})"
 
-    async def call(self, fn: Callable[[*Ts], Awaitable[R]], *args: *Ts) -> R:
+    async def call[*Ts, R](self, fn: Callable[[*Ts], Awaitable[R]], *args: *Ts) -> R:
         """Await `fn(*args)`, and retry until it succeeds or the attempts are used up.
 
         Args:
@@ -110,7 +108,7 @@ class Retry:
 
         return await _repeated(self, attempt, self._repeats, math.inf, random.random)
 
-    async def request(
+    async def request[R](
         self,
         attempt: Callable[[float], Awaitable[R]],
         *,

@@ -16,7 +16,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
 from types import TracebackType
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 from weakref import WeakValueDictionary
 
 from quorate.core.calls.retry import OutcomeTracker, Retry, backoff_s
@@ -36,7 +36,6 @@ from quorate.core.machine.records import ElectionRecord, LockRecord
 from quorate.core.system.fence import ENDED, LOST, Grant, add_grant, remove_grant
 from quorate.core.system.tasks import resolve, shield
 
-T = TypeVar("T")
 Release = asyncio.Task[results.Result | None]
 """Ends with the result of a release, or with None if the group has not applied it."""
 WAIT_S = 60.0
@@ -352,7 +351,7 @@ class Claim:
         finally:
             overflow.joining -= 1
 
-    def _repeat(self, step: Callable[[float], Awaitable[T]]) -> Awaitable[T]:
+    def _repeat[T](self, step: Callable[[float], Awaitable[T]]) -> Awaitable[T]:
         timeout_s, chance = self._group.seconds(None), self._group.rng.random
         return FAILOVER.request(step, request_id="", timeout_s=timeout_s, chance=chance)
 

@@ -8,16 +8,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from copy import copy
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from quorate.core.errors import QuorateError
 from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.task_set import TaskSet
 from quorate.core.system.fence import Fence, batch_key, current_fence, write_in_flight
-
-K = TypeVar("K")
-T = TypeVar("T")
-R = TypeVar("R")
 
 
 class BatchLimits(NamedTuple):
@@ -29,7 +25,7 @@ class BatchLimits(NamedTuple):
     """How far a call's time limit may be from that of the batch's first call."""
 
 
-class _Batch(Generic[T, R]):
+class _Batch[T, R]:
     def __init__(self, limit_s: float, options: object, fence: Fence | None) -> None:
         self.first_limit_s = self.limit_s = limit_s
         self.options = options
@@ -39,7 +35,7 @@ class _Batch(Generic[T, R]):
         self.task: asyncio.Task[None] | None = None
 
 
-class Batcher(Generic[K, T, R]):
+class Batcher[K, T, R]:
     """Collects items by key.
 
     Args:

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Generator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
 from hashlib import blake2b
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from quorate.core.errors import UsageError
@@ -22,7 +22,6 @@ from quorate.core.machine.request_ids import DIGEST_BYTES, is_repeat
 from quorate.core.system.clock import fresh_random
 from quorate.core.values import codec
 
-R = TypeVar("R")
 FINGERPRINT: Final = "r"
 """The key of a fingerprint in the carried context of a job or a run."""
 CALLER: Final = "w"
@@ -66,7 +65,7 @@ class Attempt:
         """Take over a `read` of `kv` or a store, which returns `missing` for a missing key."""
         return None
 
-    def intercept_listing(
+    def intercept_listing[R](
         self, handle: object, arguments: object, read: Callable[[], Awaitable[R]]
     ) -> Awaitable[R]:
         """See `read_listing`."""

@@ -14,7 +14,7 @@ import asyncio
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Protocol, TypeVar, TypeVarTuple, cast
+from typing import Any, Protocol, cast
 
 from quorate.core.calls.background_calls import call_context, resend
 from quorate.core.errors import (
@@ -58,8 +58,6 @@ from quorate.core.version import COMMAND_VERSION_MIN, SAFE_DEFAULTS_VERSION
 
 UPKEEP_TIMEOUT_S = 5.0
 
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 HEDGE_AFTER_S = 0.3
 
 
@@ -257,7 +255,7 @@ class Group:
             raise UsageError(f"level must be 'linearizable' or 'local', not {level!r}")
         return self.machine
 
-    async def read(
+    async def read[*Ts, T](
         self, level: str, timeout: float | None, query: Callable[[Machine, *Ts], T], *args: *Ts
     ) -> T:
         """Call the state machine's method `query` at a `read_point`."""

@@ -11,7 +11,7 @@ from functools import lru_cache, partial
 from hashlib import blake2b
 from operator import methodcaller
 from random import Random
-from typing import Any, Final, Protocol, TypedDict, TypeVar, cast
+from typing import Any, Final, Protocol, TypedDict, cast
 
 from quorate.core.calls.background_calls import call_context, resend
 from quorate.core.calls.retry import Retry, retry_of
@@ -40,8 +40,6 @@ ONCE_OVERHEAD_BYTES: Final = 24
 NAMESPACE: Final = "quorate.once"
 VALUE: Final = "value"
 """The key that `first` writes and deletes within one command."""
-
-R = TypeVar("R")
 
 
 class WriteKeywords(TypedDict, total=False):
@@ -184,7 +182,7 @@ class IdempotentProposer:
             self.tracker.track(request_id := f"{self._transport.new_id():016x}")
         return request_id
 
-    async def again(
+    async def again[R](
         self,
         attempt: Callable[[float], Awaitable[R]],
         *,

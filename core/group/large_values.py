@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Seque
 from contextlib import asynccontextmanager
 from functools import partial
 from hashlib import sha256
-from typing import Any, Final, Protocol, TypeVar, TypeVarTuple
+from typing import Any, Final, Protocol
 
 from quorate.core.calls.retry import Backoff, Retry
 from quorate.core.errors import (
@@ -46,8 +46,6 @@ AGAIN_S: Final = 0.05
 WATCH_AGAIN_S: Final = 0.5
 TOO_LATE: Final = "a large value was not uploaded before the deadline. Nothing was changed"
 
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 Left = Callable[[], float]
 """Returns the seconds that the next request may take."""
 
@@ -65,7 +63,7 @@ class UploadTransport(ProposalTransport, Protocol):
     @property
     def once(self) -> IdempotentProposer: ...
     def new_id(self) -> int: ...
-    def read(
+    def read[*Ts, T](
         self, level: str, timeout: float | None, query: Callable[[Machine, *Ts], T], *args: *Ts
     ) -> Awaitable[T]: ...
 
@@ -281,7 +279,7 @@ class LargeValueTransfer:
                 async with Backoff(WATCH_AGAIN_S, unless=Stopped, on_error=[failed]):
                     return await self.show(data)
 
-    async def current(
+    async def current[T, *Ts](
         self,
         found: T,
         rows_of: Callable[[T], Sequence[KvRecord]],

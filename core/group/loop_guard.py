@@ -11,12 +11,11 @@ import asyncio
 from asyncio.events import _get_running_loop
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from quorate.core.errors import Timeout, UsageError
 from quorate.core.system.tasks import start_task
 
-T = TypeVar("T")
 TAKEN_WITHIN_S: Final = 5.0
 """How long a thread waits for the loop to run its call."""
 
@@ -48,7 +47,7 @@ class LoopGuard:
             self._check_in_detail()
         return self._loop.create_future()
 
-    def create_task(self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
+    def create_task[T](self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
         """Create a task on this loop, or close the coroutine if `check` raises."""
         if _get_running_loop() is not self._loop:
             try:
@@ -79,7 +78,7 @@ class LoopGuard:
         running, own = _get_running_loop(), self._loop
         return running is own or (running is None and not own.is_running())
 
-    async def bring(self, begin: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    async def bring[T](self, begin: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run `begin()` on this loop and await it from any loop. Raises `UsageError` if it has
         stopped.
         """
@@ -91,7 +90,7 @@ class LoopGuard:
 
     # --- synchronous calls ------------------------------------------------------------------------
 
-    def call(self, act: Callable[[], T]) -> T:
+    def call[T](self, act: Callable[[], T]) -> T:
         """Run `act()` on this loop from any thread, and return its result or raise its error.
 
         Raises `Timeout`, without running `act`, if the loop stays busy.

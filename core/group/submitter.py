@@ -79,19 +79,6 @@ class Submitter:
         """Raises for a command that the damage would keep this host from applying."""
         self.deadlines.watch(self)
 
-    async def call(self, command: tuple[Any, ...], size_bytes: int, timeout_s: float) -> Applied:
-        """Apply `command` once, and return (index, term, result).
-
-        `size_bytes` is the approximate size of the arguments. Raises `NotCommitted`,
-        `OutcomeUnknown` or `SessionExpired`.
-        """
-        pending = self.submit_nowait(command, size_bytes, timeout_s)
-        try:
-            return await pending.waiter  # type: ignore[misc]
-        except asyncio.CancelledError:
-            self.abandon(pending)
-            raise
-
     def submit_nowait(
         self,
         command: tuple[Any, ...],
@@ -102,8 +89,9 @@ class Submitter:
     ) -> Pending:
         """Queue `command`, or raise `Overloaded` or `Stopped`.
 
-        Its waiter, by default a new future, gets the result. It is called while an entry is being
-        applied, so it must not raise.
+        `size_bytes` is the approximate size of the arguments. The waiter, by default a new future,
+        gets (index, term, result), or `NotCommitted`, `OutcomeUnknown` or `SessionExpired`. It is
+        called while an entry is being applied, so it must not raise.
         """
         if self.damage:
             self.check(command)

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from quorate.core.group.loop_guard import LoopGuard
-
-T = TypeVar("T")
 
 
 class TaskSet(set[asyncio.Task[Any]]):
@@ -22,7 +20,7 @@ class TaskSet(set[asyncio.Task[Any]]):
     def __init__(self, own_loop: LoopGuard, name: str) -> None:
         self._own_loop, self._name = own_loop, name
 
-    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run `work` in a new task, and return it. Raises `UsageError` on another loop."""
         task = self._own_loop.create_task(work, self._name)
         self.add(task)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable
-from typing import Any, Protocol, TypeVar, TypeVarTuple
+from typing import Any, Protocol
 
 from quorate.core.errors import UsageError
 from quorate.core.group.idempotency import IdempotentProposer
@@ -24,8 +24,6 @@ from quorate.core.machine.watches import Space
 from quorate.core.system.clock import Clock, Scheduler
 from quorate.core.telemetry.error_logging import FailureLog, PersistentErrors
 
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 ID_BITS = 63
 KEEPALIVE = "keepalive"
 TIMEOUT_MAX_S = 24 * 3600.0
@@ -73,7 +71,7 @@ class GroupTransport(Protocol):
     async def propose(
         self, command: Command, size_bytes: int, timeout: float | None
     ) -> Applied: ...
-    def read(
+    def read[*Ts, T](
         self, level: str, timeout: float | None, query: Callable[[Machine, *Ts], T], *args: *Ts
     ) -> Awaitable[T]: ...
     def watch(

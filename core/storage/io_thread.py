@@ -8,12 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from queue import SimpleQueue
 from threading import Lock, Thread
-from typing import Generic, TypeVar
-
-J = TypeVar("J")
 
 
-class IoThread(Generic[J]):
+class IoThread[J]:
     """Calls `do(job)` for each job, and finally `at_end()`, on its own thread."""
 
     def __init__(

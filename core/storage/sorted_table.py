@@ -9,14 +9,11 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections.abc import Iterator
-from typing import Generic, TypeVar
-
-V = TypeVar("V")
 
 _INSERTED_KEYS_MAX = 16
 
 
-class SortedTable(Generic[V]):
+class SortedTable[V]:
     """A dict of records with ordered scans.
 
     Callers may read `records` and replace its values. They must append a new key to `fresh`, as

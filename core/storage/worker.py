@@ -7,11 +7,9 @@ from contextlib import suppress
 from functools import partial
 from queue import SimpleQueue
 from threading import Thread
-from typing import TypeVar
 
 from quorate.core.errors import InvariantBroken
 
-T = TypeVar("T")
 Post = Callable[[Callable[[], object]], object]
 
 
@@ -25,7 +23,7 @@ class Worker:
         self._thread: Thread | None = None
         self._closed = False
 
-    def run(
+    def run[T](
         self, job: Callable[[], T], done: Callable[[T | None, Exception | None], object]
     ) -> None:
         """Run `job`, then call `done(result, None)` or `done(None, error)` on the owning thread."""
@@ -48,7 +46,7 @@ class Worker:
         while (job := self._jobs.get()) is not None:
             job()
 
-    def _one(
+    def _one[T](
         self, job: Callable[[], T], done: Callable[[T | None, Exception | None], object]
     ) -> None:
         try:

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from hashlib import blake2b
 from traceback import walk_tb
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from pydantic_ai import RunContext
 from pydantic_ai import durable_exec as engine
@@ -59,8 +59,6 @@ from quorate.hosts.runs.call_scopes import current_step
 from quorate.hosts.runs.step_gate import step_owner
 from quorate.hosts.runs.steps import current_run, emit, last_step, sleep, step
 
-D = TypeVar("D")
-R = TypeVar("R")
 TRIES: Final = Retry(12, delay=0.5, delay_max=20)
 """Its waits add up to between 66 and 132 seconds."""
 PASSING_STATUSES: Final = (408, 409, 429)
@@ -401,7 +399,7 @@ class Durability(KeyedDurability):
         return await super().prepare_model_request(ctx, request_context)
 
 
-class DurableAgent(WrapperAgent[D, R]):
+class DurableAgent[D, R](WrapperAgent[D, R]):
     """What `durable` returns. A chat adds a `gate` for approvals and an `observer` for drafts."""
 
     def __init__(

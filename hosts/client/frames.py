@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import Annotated, Any, Final, Generic, TypeVar
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta, Struct
@@ -92,10 +92,7 @@ class Reply(Struct, array_like=True, gc=False):
     body: bytes
 
 
-Frame = TypeVar("Frame", Request, Reply)
-
-
-class Reader(Generic[Frame]):
+class Reader[Frame: (Request, Reply)]:
     """Decodes the messages that carry frames of one class."""
 
     def __init__(self, kind: type[Frame]) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import Any, TypeVar, TypeVarTuple, Unpack, cast
+from typing import Any, Unpack, cast
 
 from quorate.core.calls.background_calls import call_context, resend
 from quorate.core.errors import UsageError
@@ -29,9 +29,6 @@ from quorate.core.system.fence import current_fence, refuse_if_lost
 from quorate.core.telemetry.error_logging import FailureLog, PersistentErrors
 from quorate.hosts.client.connection import FENCED, ClusterLink, log
 from quorate.hosts.client.subscriptions import RemoteStream, wait_for
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 
 class RemoteTransport:
@@ -98,7 +95,7 @@ class RemoteTransport:
             refuse_if_lost(self)
         return await self.link.change("group.propose", self.seconds(timeout), command)
 
-    def read(
+    def read[*Ts, T](
         self, level: str, timeout: float | None, query: Callable[[Machine, *Ts], T], *args: *Ts
     ) -> Coroutine[Any, Any, T]:
         return self.link.read("group.read", self.seconds(timeout), level, query.__name__, args)

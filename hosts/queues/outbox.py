@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping, 
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Final, Unpack
 
 from quorate.core.calls.background_calls import until_answered
 from quorate.core.errors import NoQuorum, QuorateError, Refused, UsageError
@@ -41,7 +41,6 @@ from quorate.hosts.runs.call_scopes import BodyScope, content_of, current_scope
 if TYPE_CHECKING:
     from quorate.hosts.agents.model.context import AgentContext
 
-T = TypeVar("T")
 PAGE_ROWS: Final = 16
 
 
@@ -117,7 +116,7 @@ async def put_once(
     return [RecordedJob(ref, view, retry_id, is_implicit=work is not None) for view in views]
 
 
-class RecordedJob(Job[T]):
+class RecordedJob[T](Job[T]):
     """A job that was put once. Its result is recorded, because its queue keeps it only for a while.
 
     With `retry_id`, an earlier attempt has put it. Awaiting it then retries it if it has failed.
@@ -329,7 +328,7 @@ async def release_jobs(queue: str, id_: str | None = None) -> None:
         await activation_of(turn).host.services.job_outbox.flush(queue)
 
 
-class _TurnJob(Job[T]):
+class _TurnJob[T](Job[T]):
     """A job that exists only once its turn has committed, or has released it by waiting for it."""
 
     def __init__(

@@ -17,7 +17,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import starmap
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import UsageError
 from quorate.core.group.fingerprints import first_write_wins
@@ -45,7 +45,6 @@ from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
 
-R = TypeVar("R")
 LISTING_BYTES_MAX: Final = 30 << 20
 READS_BYTES_MAX: Final = 8 << 20
 READ_ROW_BYTES: Final = 200
@@ -123,7 +122,7 @@ class BodyCalls(IdempotentAttempt):
 
         return self.once(self._group, f"{verb} {where} {key}".rstrip(), content, effect)
 
-    async def intercept_listing(
+    async def intercept_listing[R](
         self, handle: object, arguments: object, read: Callable[[], Awaitable[R]]
     ) -> R:
         if not self.is_current() or not (where := _where(handle)):

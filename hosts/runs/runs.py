@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable
-from typing import Any, Never, TypeVar, Unpack, cast
+from typing import Any, Never, Unpack, cast
 
 from quorate.core.calls.local_pages import LocalPages
 from quorate.core.calls.pagination import Page, Pages, check_limit, paged
@@ -36,7 +36,6 @@ from quorate.hosts.runs.schedules import (
 from quorate.hosts.runs.steps import check_seconds
 from quorate.hosts.user_code.value_validation import check_id
 
-R = TypeVar("R")
 PAGE_ROWS_MAX = 100_000
 
 
@@ -96,7 +95,7 @@ class Runs(PublicApi):
         self._group = group
         self._service = service
 
-    async def start(
+    async def start[R](
         self,
         call: Awaitable[R],
         *misplaced: Never,

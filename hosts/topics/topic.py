@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from typing import Any, Generic, Self, TypeVar, Unpack
+from typing import Any, Self, Unpack
 
 from quorate.consistency.store.options import UpdateOptions
 from quorate.consistency.store.receipts import Receipt
@@ -30,8 +30,6 @@ from quorate.hosts.topics.topic_service import TopicRef, TopicService
 from quorate.hosts.topics.watch import Reader
 from quorate.hosts.user_code.call_user_code import call_function
 
-T = TypeVar("T")
-
 
 def check_options(name: str, options: dict[str, float | None]) -> dict[str, float]:
     """Validate and return the options that are not None. Raises `UsageError`, `LimitExceeded`."""
@@ -47,7 +45,7 @@ def check_options(name: str, options: dict[str, float | None]) -> dict[str, floa
     return given
 
 
-class Topic(Generic[T]):
+class Topic[T]:
     """A durable publish/subscribe topic, from `host.topic(name)` or `self.agents.topic(name)`.
 
     Each message has a subject and a value. Read messages with `watch`, alone or in a consumer
@@ -268,7 +266,7 @@ class Topic(Generic[T]):
         return f"<Topic {self.name!r} {self._service.location}>"
 
 
-class TopicWatch(PublicApi, Generic[T]):
+class TopicWatch[T](PublicApi):
     """An async iterator of `Message`. Stop by leaving the loop; there is nothing to close.
 
     In a consumer group, requesting the next message acknowledges the previous one, and leaving the

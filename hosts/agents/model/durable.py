@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from functools import partial, wraps
 from hashlib import blake2b
-from typing import Any, Final, NamedTuple, Protocol, Self, TypeVar, cast, overload
+from typing import Any, Final, NamedTuple, Protocol, Self, cast, overload
 
 from quorate.core.calls.retry import ErrorClasses, check_classes
 from quorate.core.errors import RunStarted, UsageError
@@ -21,7 +21,6 @@ from quorate.hosts.agents.model.message import IMPLICIT
 from quorate.hosts.agents.model.names import check_durable
 from quorate.hosts.agents.model.turn import Turn, current_turn
 
-F = TypeVar("F", bound=Callable[..., Any])
 DURABLE: Final = "__quorate_durable__"
 """The attribute of a durable method that holds its `RunPolicy`."""
 KEY_LIMIT_MAX_RUNS: Final = 1_000_000
@@ -72,7 +71,7 @@ class DurableOptions(NamedTuple):
     reader_of: Callable[[Any], Reader] | None = None
     """Maps the class to a converter for the result, where no annotation can express its type."""
 
-    def __call__(self, method: F) -> F:
+    def __call__[F: Callable[..., Any]](self, method: F) -> F:
         setattr(method, MANNER, self)
         return method
 
@@ -147,7 +146,7 @@ def check_key_limit(key_limit: object) -> int:
 @overload
 def durable[F: Callable[..., Any]](method: F) -> F: ...
 @overload
-def durable(
+def durable[F: Callable[..., Any]](
     *, key_limit: int | None = None, exclusive: bool = False, fails_on: ErrorClasses | None = None
 ) -> Callable[[F], F]: ...
 def durable[F: Callable[..., Any]](

@@ -5,16 +5,15 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Collection, Iterable
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from quorate.core.errors import UsageError
 
-F = TypeVar("F", bound=Callable[..., Any])
 FORMER_NAMES: Final = "__quorate_former_names__"
 KIND_BYTES_MAX: Final = 256
 
 
-def former_names(*names: str) -> Callable[[F], F]:
+def former_names[F: Callable[..., Any]](*names: str) -> Callable[[F], F]:
     """Declare the names that a method of an agent had before it was renamed.
 
     Open runs, undo records, schedules, stored messages and callers that use a former name reach

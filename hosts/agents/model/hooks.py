@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from typing import Any, ClassVar, Literal, Never, TypeVar
+from typing import Any, ClassVar, Literal, Never
 
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import UsageError
 from quorate.hosts.agents.model.method_latency import Goal
 
-F = TypeVar("F", bound=Callable[..., Any])
 SHARED = "__quorate_shared__"
 OPTIONS = "__quorate_options__"
 OnCancel = Literal["stop", "finish"]
@@ -41,7 +40,7 @@ def shared[F: Callable[..., Any]](method: F) -> F:
     return method
 
 
-def options(
+def options[F: Callable[..., Any]](
     *, timeout: float | None = None, on_cancel: OnCancel | None = None, goal: Goal | None = None
 ) -> Callable[[F], F]:
     """Set options for every call of an agent method.

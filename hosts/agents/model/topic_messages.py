@@ -10,7 +10,7 @@ import inspect
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from quorate.core.calls.retry import Retry, retry_of
 from quorate.core.errors import LimitExceeded, UsageError
@@ -19,8 +19,6 @@ from quorate.core.values.typed.type_hints import call_signature, function_hints
 from quorate.hosts.agents.model.names import check_name
 from quorate.hosts.agents.model.signatures import Signature
 
-T = TypeVar("T")
-F = TypeVar("F", bound=Callable[..., Any])
 ON: Final = "__quorate_on__"
 KEY: Final = "{key}"
 BYTES_MAX: Final = {"topic": 128, "group": 256, "subject": 256, "pattern": 256}
@@ -31,7 +29,7 @@ the topic wait for it.
 
 
 @dataclass(frozen=True)
-class Message(Generic[T]):
+class Message[T]:
     """A message from a topic, as yielded by a watch or passed to a `@quorate.on` method."""
 
     subject: str
@@ -67,7 +65,7 @@ def check_word(word: object, what: str) -> str:
     return str.__str__(word)
 
 
-def on(
+def on[F: Callable[..., Any]](
     topic: str, pattern: str = "*", *, agent: str = "", retry: Retry | int = RETRY
 ) -> Callable[[F], F]:
     """Subscribe an agent method to a topic. The method handles each matching `Message` once.

@@ -7,7 +7,7 @@ guarantees.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from quorate.consistency.cache.cache import Cache, MaybeAwaitable
 from quorate.consistency.cache.cache_commands import Applied
@@ -16,8 +16,6 @@ from quorate.core.calls.background_calls import wait_for_earlier_turns
 from quorate.core.errors import UsageError
 from quorate.core.values.typed import D
 from quorate.hosts.agents.state.progress import Progress
-
-T = TypeVar("T")
 
 
 class AgentCache:
@@ -37,7 +35,7 @@ class AgentCache:
         self._prefix = f"{progress.keys.prefix}{name}/"
         self._options = {key: value for key, value in options.items() if value is not None}
 
-    async def get_or_compute(
+    async def get_or_compute[T](
         self,
         key: str,
         fn: Callable[[], MaybeAwaitable[T]],

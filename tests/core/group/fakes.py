@@ -137,7 +137,12 @@ class Bench:
         self.reads.on_leader_change(leader)
 
     async def put(self, what: Any, timeout_s: float = 5.0, size_bytes: int = 100) -> str:
-        _index, _term, result = await self.submitter.call(("put", what), size_bytes, timeout_s)
+        pending = self.submitter.submit_nowait(("put", what), size_bytes, timeout_s)
+        try:
+            _index, _term, result = await pending.waiter
+        except asyncio.CancelledError:
+            self.submitter.abandon(pending)
+            raise
         return result
 
     async def settle(self) -> None:
