@@ -85,7 +85,6 @@ class Ledger:
         self.unknown: dict[str, set[int]] = {}
         self.acked_count = 0
         self.unknown_count = 0
-        self.refused_count = 0
 
     def on_acks(self, event: dict[str, Any]) -> int:
         """Record an `acks` event and return the number of writes it acknowledged."""
@@ -97,7 +96,6 @@ class Ledger:
             self.unknown.setdefault(writer, set()).add(n)
             self.unknown_count += 1
         self.acked_count += count
-        self.refused_count += event.get("refused", 0)
         return count
 
     def verify(self, host: str, copy: Copy) -> Verdict:

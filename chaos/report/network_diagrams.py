@@ -108,12 +108,15 @@ def _line(a: Spot, b: Spot, harm: Harm | None, *, arrow: bool) -> list[str]:
             hx, hy = x2 - ux * 6 - uy * 3.5 * side, y2 - uy * 6 + ux * 3.5 * side
             parts.append(tag("line", x1=x2, y1=y2, x2=hx, y2=hy, class_=f"{style} head"))
     if harm == "cut":
-        mx, my = (x1 + x2) / 2, (y1 + y2) / 2
-        for sx in (-1, 1):
-            parts.append(
-                tag("line", x1=mx - 4 * sx, y1=my - 4, x2=mx + 4 * sx, y2=my + 4, class_="cross")
-            )
+        parts += _cross((x1 + x2) / 2, (y1 + y2) / 2, 4)
     return parts
+
+
+def _cross(x: float, y: float, size: int) -> list[str]:
+    return [
+        tag("line", x1=x - dx, y1=y - size, x2=x + dx, y2=y + size, class_="cross")
+        for dx in (-size, size)
+    ]
 
 
 def _host(host: str, x: float, y: float, condition: str, majority: bool) -> list[str]:
@@ -123,10 +126,7 @@ def _host(host: str, x: float, y: float, condition: str, majority: bool) -> list
         tag("text", clip(host, 4), x=x, y=y + 4, text_anchor="middle", class_=style),
     ]
     if condition == "down":
-        for side in (-1, 1):
-            parts.append(
-                tag("line", x1=x - 9 * side, y1=y - 9, x2=x + 9 * side, y2=y + 9, class_="cross")
-            )
+        parts += _cross(x, y, 9)
     elif condition:
         sign = "‖" if condition == "paused" else "!"
         parts.append(tag("circle", cx=x + 10, cy=y - 10, r=7, class_="sign"))

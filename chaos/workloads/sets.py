@@ -23,6 +23,17 @@ ELEMENTS_MAX = 10_000
 TRIES_MAX = 5
 
 
+async def _read_set(client: Client, function: str, key: str) -> None:
+    async with client.op(function, key, level="strong") as op:
+        records = await client.host.kv.range(f"{key}/", limit=ELEMENTS_MAX, timeout=CALL_S)
+        op.ok([record.key.removeprefix(f"{key}/") for record in records])
+
+
+async def _read_counter(client: Client, function: str, key: str) -> None:
+    async with client.op(function, key, level="strong") as op:
+        op.ok(await client.host.kv.get(key, default=0, timeout=CALL_S))
+
+
 class SetsWorkload(Workload):
     """Adds and reads of sets, increments and reads of counters."""
 
@@ -41,9 +52,7 @@ class SetsWorkload(Workload):
     async def _set(self, client: Client, key: str, *, read: bool) -> None:
         kv = client.host.kv
         if read:
-            async with client.op("read", key, level="strong") as op:
-                records = await kv.range(f"{key}/", limit=ELEMENTS_MAX, timeout=CALL_S)
-                op.ok([record.key.removeprefix(f"{key}/") for record in records])
+            await _read_set(client, "read", key)
             return
         element = client.unique().replace("/", "-")
         async with client.op("add", key, element, level="strong") as op:
@@ -53,8 +62,7 @@ class SetsWorkload(Workload):
     async def _counter(self, client: Client, key: str, *, read: bool) -> None:
         kv = client.host.kv
         if read:
-            async with client.op("read", key, level="strong") as op:
-                op.ok(await kv.get(key, default=0, timeout=CALL_S))
+            await _read_counter(client, "read", key)
             return
         async with client.op("increment", key, 1, level="strong") as op:
             for _ in range(TRIES_MAX):
@@ -70,16 +78,10 @@ class SetsWorkload(Workload):
                 op.fail("somebody was always faster")
 
     async def final_reads(self, client: Client) -> None:
-        kv = client.host.kv
         for number in range(SETS):
-            key = f"set/{number}"
-            async with client.op("final", key, level="strong") as op:
-                records = await kv.range(f"{key}/", limit=ELEMENTS_MAX, timeout=CALL_S)
-                op.ok([record.key.removeprefix(f"{key}/") for record in records])
+            await _read_set(client, "final", f"set/{number}")
         for number in range(COUNTERS):
-            key = f"sum/{number}"
-            async with client.op("final", key, level="strong") as op:
-                op.ok(await kv.get(key, default=0, timeout=CALL_S))
+            await _read_counter(client, "final", f"sum/{number}")
 
     def check(self, history: History) -> list[Verdict]:
         return [
