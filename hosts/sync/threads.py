@@ -24,7 +24,6 @@ from typing import Any, Final
 
 from quorate.core.group.loop_guard import complete
 from quorate.core.system.platform import thread_exists
-from quorate.hosts.settings.loop import loop_factory
 from quorate.hosts.user_code.call_user_code import use_executor
 
 Serve = Callable[[asyncio.AbstractEventLoop], None]
@@ -72,10 +71,11 @@ class LoopThread:
     """An event loop in an ordinary thread, or in a green thread of eventlet."""
 
     def __init__(self, serve: Serve) -> None:
+        # Not uvloop: its resolver crashes a forked child at exit, and it takes over SIGCHLD.
         self.loop = (
             asyncio.SelectorEventLoop(_EventletSelector())
             if uses_eventlet()
-            else (loop_factory() or asyncio.new_event_loop)()
+            else asyncio.new_event_loop()
         )
         self._thread = threading.Thread(target=serve, args=(self.loop,), name="quorate")
         self._thread.daemon = True

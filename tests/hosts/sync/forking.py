@@ -21,6 +21,9 @@ with cluster.lock("the parent's") as lock:
         cluster.lock("the child's").acquire()
         keys.put("holds", not lock.lost)
         sys.exit()
-    os.wait()
+    assert os.wait()[1] == 0
+    if os.fork() == 0:
+        sys.exit()  # without ever using the loop, or what it has started
+    assert os.wait()[1] == 0
     print(changes.next(60).value, len(lock.holders()))
 cluster.lock("the parent's").acquire()
