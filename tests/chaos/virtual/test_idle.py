@@ -56,5 +56,6 @@ def test_only_voters_confirm_the_leader(voters: int) -> None:
     assert world.go_until(lambda: bool(done), 5)
     sent = sent_by_leader(world) - before
     assert sent.pop(f"h{voters}", 0) < reads / 10
-    assert [count >= reads for count in sent.values()] == [True] * (voters - 1)
+    assert len(sent) == voters - 1
+    assert sent.total() >= reads * (voters // 2)  # with the leader, a majority for each read
     world.end()
