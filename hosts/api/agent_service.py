@@ -280,7 +280,7 @@ class AgentService:
                 raise Timeout(f"{text}: {why}" if why else text, outcome="unknown")
 
     async def stop(
-        self, name: str, reason: str, life: int = 0, **change: Unpack[WriteKeywords]
+        self, name: str, reason: str, life: int = 0, /, **change: Unpack[WriteKeywords]
     ) -> bool:
         """Raises `NotFound` if `life` is given and the agent has another."""
         self.group.own_loop.check()

@@ -217,10 +217,10 @@ class ClusterLink:
     def send(self, exchange: PendingCall, args: tuple[Any, ...]) -> PendingCall:
         """Queue a call for sending. A `UsageError` is raised and also ends the call."""
         vital = exchange.name in VITAL
-        is_plain = exchange.name in frames.PLAIN_CALLS
+        is_untagged = exchange.name in frames.UNTAGGED_CALLS
         try:
-            body = pack(args, exchange.what, is_plain=is_plain)
-            if not is_plain:
+            body = pack(args, exchange.what, is_untagged=is_untagged)
+            if not is_untagged:
                 exchange.carried = _context_of(exchange)
         except QuorateError as error:
             exchange.fail(error)

@@ -57,8 +57,8 @@ ABOUT = 11
 """The first frame to a client: a map with the host's `release`, the names of its `calls`, and its
 `calls_max`. Later releases may add keys."""
 PROPOSE: Final = "group.propose"
-PLAIN_CALLS: Final = (PROPOSE, "group.read")
-"""The calls whose arguments are plain (see `values.py`). So is the answer to a proposal."""
+UNTAGGED_CALLS: Final = (PROPOSE, "group.read")
+"""The calls whose arguments are untagged (see `values.py`). So is the answer to a proposal."""
 PATIENT_OPTION: Final = "stream"
 """The option whose presence makes a client's ask `PATIENT`. Its value is `WAIT_S` in
 milliseconds."""

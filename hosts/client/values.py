@@ -5,8 +5,8 @@ Decoding creates only the classes in `RECORDS` and `core.errors`. Every non-scal
 
 That form is written as MessagePack, which is several times faster than CBOR. A body is CBOR if it
 goes to a peer of 0.4.0, or has an error or an integer that MessagePack cannot represent. The most
-frequent bodies have only scalars and sequences. They are *plain*: they have no tags, and their
-tuples arrive as lists.
+frequent bodies have only scalars and sequences. They are *untagged*, and their tuples arrive as
+lists.
 """
 
 from __future__ import annotations
@@ -71,20 +71,20 @@ UNSUPPORTED: Final = "unsupported"
 READ_DEPTH_MAX: Final = 32
 _COMPACT: Final = b"\xdc\0\1"
 """Starts a body in MessagePack, as the header of a list of one item. No CBOR starts like this."""
-_PLAIN: Final = b"\xdd\0\0\0\1"
-"""Starts a plain body, as the longer form of that header."""
+_UNTAGGED: Final = b"\xdd\0\0\0\1"
+"""Starts an untagged body, as the longer form of that header."""
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
 _new_kv_record = maker(KvRecord)
 
 
-def pack(value: object, what: str, *, is_compact: bool = True, is_plain: bool = False) -> bytes:
+def pack(value: object, what: str, *, is_compact: bool = True, is_untagged: bool = False) -> bytes:
     """Encode a body. Raises `UsageError`, or `LimitExceeded` with `what` in its message."""
     try:
         if not is_compact:
             body = codec.dumps(_packed(value, 0, False))
-        elif is_plain:
-            body = _PLAIN + _encode(value)
+        elif is_untagged:
+            body = _UNTAGGED + _encode(value)
         else:
             body = _COMPACT + _encode(_packed(value, 0, True))
     except OverflowError, UnicodeError, TypeError:
@@ -99,7 +99,7 @@ def pack(value: object, what: str, *, is_compact: bool = True, is_plain: bool = 
 
 def as_cbor(body: bytes) -> bytes:
     """Convert the arguments of a call for a host of 0.4.0."""
-    if body.startswith(_PLAIN):
+    if body.startswith(_UNTAGGED):
         return pack(tuple(unpack(body)), "a call", is_compact=False)
     return codec.dumps(_decode(body)[0]) if body.startswith(_COMPACT) else body
 
@@ -159,7 +159,7 @@ def _packed_error(error: QuorateError, depth: int) -> list[Any]:
 def unpack(body: bytes) -> Any:
     """Decode a body that `pack` encoded. Raises `Malformed`."""
     try:
-        if body.startswith(_PLAIN):
+        if body.startswith(_UNTAGGED):
             return _decode(body)[0]
         return _unpacked(_decode(body)[0] if body.startswith(_COMPACT) else codec.loads(body), 0)
     except (

@@ -279,9 +279,9 @@ class CallHandler:
     ) -> int:
         """Queue a frame and return its body size, or raise the error to send instead."""
         try:
-            is_plain = kind == frames.ANSWER and request.name == frames.PROPOSE
+            is_untagged = kind == frames.ANSWER and request.name == frames.PROPOSE
             what = f"the answer to {request.name}"
-            body = pack(value, what, is_compact=self._is_compact, is_plain=is_plain)
+            body = pack(value, what, is_compact=self._is_compact, is_untagged=is_untagged)
             waits = self._unsent_bytes > UNSENT_BYTES_MAX and len(body) > SHORT_BYTES and not always
             may_wait = waits and kind != frames.PIECE and _changes(request)
             if waits and not (may_wait and self._deferred_bytes < DEFERRED_BYTES_MAX):

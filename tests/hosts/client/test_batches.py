@@ -49,8 +49,8 @@ def test_a_long_list_of_values_is_encoded_in_one_piece(is_compact):
 
 
 @pytest.mark.parametrize("number", [7, 1 << 64])
-def test_a_plain_body_reaches_a_host_of_either_release(number):
-    body = pack(("name", [number, b"v", None]), "", is_plain=True)
+def test_an_untagged_body_reaches_a_host_of_either_release(number):
+    body = pack(("name", [number, b"v", None]), "", is_untagged=True)
     assert list(unpack(body)) == ["name", [number, b"v", None]]
     assert as_cbor(body) == pack(("name", [number, b"v", None]), "", is_compact=False)
 

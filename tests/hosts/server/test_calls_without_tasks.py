@@ -35,7 +35,9 @@ class Connection:
 
     def send(self, *calls, cancel=False):
         requests = [
-            frames.Request(frames.CALL, next(self._ids), 2000, name, pack(args, "", is_plain=True))
+            frames.Request(
+                frames.CALL, next(self._ids), 2000, name, pack(args, "", is_untagged=True)
+            )
             for name, args in calls
         ]
         requests += [frames.Request(frames.CANCEL, one.id) for one in requests if cancel]
