@@ -29,10 +29,8 @@ async def ask(context: Context) -> None:
                 context.found.setdefault("celery", []).append(row)
                 context.echo(f"celery: {name}, {callers}: {row['ops_per_s']:,.0f}/s")
             if len(loads) == 2:
-                ours, theirs = loads[CeleryOnQuorate.name], loads[Celery.name]
-                context.figures[key] = paired_ratios.ratio(
-                    paired_ratios.rates(ours), paired_ratios.rates(theirs)
-                )
+                pair = loads[CeleryOnQuorate.name], loads[Celery.name]
+                context.figures[key] = paired_ratios.ratio(*map(paired_ratios.rates, pair))
         if isinstance(group := systems.get(CeleryOnQuorate.name), CeleryOnQuorate):
             work = Work("job", 1, "leader", plan.seconds, 0.0)
             counts = await group.counted(await group.leader(), partial(group.load, work))

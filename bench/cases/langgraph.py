@@ -34,10 +34,8 @@ async def ask(context: Context) -> None:
                 context.found.setdefault("langgraph", []).append(row)
                 context.echo(f"{name}: {case}: {row['ops_per_s']:,.0f} steps/s")
             if {LangGraphClient.name, LangGraphPostgres.name} <= set(loads):
-                ours, theirs = loads[LangGraphClient.name], loads[LangGraphPostgres.name]
-                context.figures[key] = paired_ratios.ratio(
-                    paired_ratios.rates(ours), paired_ratios.rates(theirs)
-                )
+                pair = loads[LangGraphClient.name], loads[LangGraphPostgres.name]
+                context.figures[key] = paired_ratios.ratio(*map(paired_ratios.rates, pair))
         if isinstance(client := systems.get(LangGraphClient.name), LangGraphClient):
             for key, blocking in (("step_entries", False), ("blocking_step_entries", True)):
                 load = partial(client.load_graphs, 1, plan.seconds, blocking=blocking)

@@ -70,14 +70,9 @@ def cut[T](
     Returns:
         The rows, and whether more follow.
     """
-    # This is `PageBudget` without a call for each row.
-    left_bytes = PAGE_BYTES_MAX if bytes_max is None else bytes_max
-    measure, taken = size or size_of, list[T]()
+    take, taken = PageBudget(limit, bytes_max).take, list[T]()
     for row in rows:
-        if len(taken) >= limit:
-            return taken, True
-        left_bytes -= ROW_BYTES + measure(row)
-        if left_bytes < 0 and taken:
+        if not take(row, size):
             return taken, True
         taken.append(row)
     return taken, False

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from quorate.core.errors import Overloaded, Stopped, StorageFull, UsageError
-from quorate.core.raft.messages import MalformedMessage, Message
+from quorate.core.raft.messages import MalformedMessage, Message, check_fields
 from quorate.core.raft.node import RaftNode
 from quorate.core.raft.progress import Mode, Progress, Transfer
 from quorate.core.raft.state import Snapshot
@@ -226,9 +226,7 @@ class SnapshotReceiver:
 
     @staticmethod
     def _described(message: Message) -> Snapshot:
-        kinds = {"term": int, "snapshot": bytes, "offset": int, "data": bytes}
-        if any(type(message.get(name)) is not kind for name, kind in kinds.items()):
-            raise MalformedMessage("a snapshot message has missing or invalid fields")
+        check_fields(message, {"term": int, "snapshot": bytes, "offset": int, "data": bytes})
         try:
             return Snapshot.from_wire(message["snapshot"])
         except (codec.Malformed, ValueError) as error:

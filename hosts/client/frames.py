@@ -8,7 +8,7 @@ client reopens a flow control window as it reads the items.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -92,27 +92,24 @@ class Reply(Struct, array_like=True, gc=False):
     body: bytes
 
 
-class Reader[Frame: (Request, Reply)]:
-    """Decodes the messages that carry frames of one class."""
+def _reader[F: (Request, Reply)](kind: type[F]) -> Callable[[Any, str | None], list[F]]:
+    """Return a function from a message and its protocol to its frames. It raises `Malformed`."""
+    batch: Any = Annotated[list[kind], Meta(max_length=BATCH_FRAMES_MAX)]
+    decode = msgspec.msgpack.Decoder[list[F]](batch).decode
 
-    def __init__(self, kind: type[Frame]) -> None:
-        self._kind: type[Frame] = kind
-        batch: Any = Annotated[list[kind], Meta(max_length=BATCH_FRAMES_MAX)]
-        self._decode = msgspec.msgpack.Decoder[list[Frame]](batch).decode
-
-    def read(self, data: Any, protocol: str | None) -> list[Frame]:
-        """Return the frames of a message. Raises `Malformed`."""
+    def read(data: Any, protocol: str | None) -> list[F]:
         try:
             if protocol == PROTOCOL:
-                return self._decode(data)
-            fields = codec.loads(data, depth_max=2)
-            return [msgspec.convert(fields, self._kind, builtin_types=(bytes,))]
+                return decode(data)
+            return [msgspec.convert(codec.loads(data, depth_max=2), kind, builtin_types=(bytes,))]
         except (msgspec.DecodeError, TypeError, ValueError, RecursionError) as error:
             raise Malformed(f"this is not a message of {protocol}: {error}") from error
 
+    return read
 
-read_requests: Final = Reader(Request).read
-read_replies: Final = Reader(Reply).read
+
+read_requests: Final = _reader(Request)
+read_replies: Final = _reader(Reply)
 
 
 def batch_frames_max(protocol: str | None) -> int:
