@@ -16,11 +16,9 @@ from collections.abc import (
     Iterable,
     Sequence,
 )
-from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
 from quorate.core.errors import LimitExceeded, UsageError
-
-T = TypeVar("T")
 
 PAGE_BYTES_MAX = 14 << 20
 """The size limit of a page's rows, and of a complete listing. A message holds 16 MiB."""
@@ -44,7 +42,7 @@ class PageBudget:
         self._limit, self._rows = limit, 0
         self._left_bytes = PAGE_BYTES_MAX if bytes_max is None else bytes_max
 
-    def take(self, row: T, size: Callable[[T], int] | None = None) -> bool:
+    def take[T](self, row: T, size: Callable[[T], int] | None = None) -> bool:
         """Count a row, by `size` or `size_of`. Returns False if it belongs on the next page."""
         if self._rows >= self._limit:
             return False
@@ -94,7 +92,7 @@ def size_of(value: object) -> int:
     return 9 + value.bit_length() // 8 if isinstance(value, int) else 64
 
 
-class Page(list[T]):
+class Page[T](list[T]):
     """The rows of a listing, or one page of them."""
 
     __slots__ = ("__dict__", "after", "cursor")
@@ -107,7 +105,7 @@ class Page(list[T]):
         """Pass this to `watch(after=...)` to receive every change since the page was read."""
 
 
-ReadPage = Callable[[str, int], Awaitable[Page[T]]]
+type ReadPage[T] = Callable[[str, int], Awaitable[Page[T]]]
 """Returns the page after a cursor, given the most rows."""
 
 
@@ -140,7 +138,7 @@ def append_page[T](
     whole.cursor = whole.cursor or page.cursor
 
 
-class Pages(Coroutine[Any, Any, Page[T]]):
+class Pages[T](Coroutine[Any, Any, Page[T]]):
     """A listing. Await it for all rows, or for one `Page` if it has a `limit`.
 
     `async for` reads any number of rows, a page at a time.

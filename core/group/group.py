@@ -18,7 +18,6 @@ from typing import Any, Protocol, cast
 
 from quorate.core.calls.background_calls import call_context, resend
 from quorate.core.errors import (
-    InvariantBroken,
     NotCommitted,
     Overloaded,
     QuorateError,
@@ -362,13 +361,11 @@ class Group:
             self._submit(batch, on_refused)
 
     def _submit(self, batch: bytes, on_refused: Callable[[Any], None]) -> None:
-        if self._driver is None:
-            raise InvariantBroken("the group is used before its driver is bound")
+        assert self._driver is not None
         self._driver.submit(batch, lambda refusal: on_refused(self._seen_from_here(refusal)))
 
     def read_index(self, done: Callable[[int | None, Any], None]) -> None:
-        if self._driver is None:
-            raise InvariantBroken("the group is used before its driver is bound")
+        assert self._driver is not None
         self._driver.read_index(
             lambda index, refusal: done(index, refusal and self._seen_from_here(refusal))
         )
@@ -395,8 +392,7 @@ class Group:
         return True
 
     def confirm_leadership(self, done: Callable[[bool], None]) -> None:
-        if self._driver is None:
-            raise InvariantBroken("the group is used before its driver is bound")
+        assert self._driver is not None
         self._driver.confirm_leadership(done)
 
     def _seen_from_here(self, refusal: Any) -> Any:

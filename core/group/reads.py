@@ -106,8 +106,7 @@ class Reads:
         read.bucket = self.deadlines.add(now + timeout_s, read)
         self._waiting[read] = None
         self._reads_total += 1
-        if not self._flush_planned:
-            self._plan_flush()
+        self._plan_flush()
         return read
 
     def leave(self, read: Read) -> None:

@@ -74,9 +74,7 @@ class SortedTable[V]:
 
     def has(self, start: bytes, stop: bytes | None) -> bool:
         """Return whether there is a record with start <= key < stop."""
-        keys = self.keys()
-        low = bisect_left(keys, start)
-        return low < len(keys) and (stop is None or keys[low] < stop)
+        return any(self.scan(start, stop, reverse=False))
 
     def scan(self, start: bytes, stop: bytes | None, *, reverse: bool) -> Iterator[tuple[bytes, V]]:
         """Yield the records with start <= key < stop. Do not remove keys during the scan."""

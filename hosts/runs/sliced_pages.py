@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Generator
-from typing import TypeVar
 
 from quorate.core.calls.pagination import Page
 
-T = TypeVar("T")
-Slices = Generator[None, None, Page[T]]
+type Slices[T] = Generator[None, None, Page[T]]
 """Reads a page, and yields whenever other tasks should run."""
 
 

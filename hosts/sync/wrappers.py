@@ -72,7 +72,7 @@ class Handle:
 
     def _call(self, name: str, /, *args: Any, **kwargs: Any) -> Any:
         bridge, facade = self._here()
-        given = [one._here()[1] if isinstance(one, Handle) else one for one in args]
+        given = [_facades_of(one, depth=0) for one in args]
         named = {key: _facades_of(one) for key, one in kwargs.items()}
         if name in ("work", "take") and own_bases(facade.__class__) & {"Queue", "TopicWatch"}:
             sigterm.install()  # the loop's thread cannot install signal handlers

@@ -234,12 +234,13 @@ class CallHandler:
 
     async def _serve(self, call: Call, work: Awaitable[Any], carried: Any) -> None:
         """Run a call in the context of its caller: the fence, the attempt and the trace."""
-        current_fence.set(None)
+        fence = None
         if claims := call.request.fence:
             grant = Grant(claims, "the client's lock", self._group)
             if claims == LOST:
                 grant.lose("the client has reported that")
-            current_fence.set(Fence((grant,), pinned=(grant,)))
+            fence = Fence((grant,), pinned=(grant,))
+        current_fence.set(fence)
         fingerprints.act_for(carried)
         try:
             with tracing.resumed(carried, "") if carried or tracing.in_use() else UNTRACED:
