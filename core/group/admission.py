@@ -23,8 +23,9 @@ def flow_of(command: tuple[Any, ...]) -> Hashable:
     op = command[0]
     if op in (ops.ONCE, ops.WITH_UPLOADS):
         return flow_of(command[-1])
-    if op == ops.TXN and not (command[2] or command[3]):
-        return None
+    if op == ops.TXN:
+        steps = *command[2], *command[3]
+        return next((step[1] for step in steps if step[0] in ops.OF_KEYS), None)
     if op in ops.KEY_WRITES or op == ops.PUT_STAMPED:
         scope = scope_of(command)
         # A put adds a message to one topic. The other commands of all topics keep one order.

@@ -8,7 +8,7 @@ from itertools import count
 import pytest
 
 import quorate
-from quorate.chaos.virtual.cluster import run
+from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.group import admission, proposer
 from quorate.core.group.pending import Pending
 from quorate.core.group.send_window import SendWindow
@@ -248,3 +248,24 @@ def test_a_follower_keeps_no_command_that_was_answered():
         return commands_in_memory() - before
 
     assert on_follower(scenario) < 10
+
+
+LAST_WRITES = {
+    "put": lambda kv, **options: kv.put("key", 2, **options),
+    "cas": lambda kv, **options: kv.cas("key", 2, version=1, **options),
+    "txn": lambda kv, **options: kv.txn(quorate.Then(quorate.put("key", 2)), **options),
+}
+
+
+@pytest.mark.parametrize("request_id", [None, "once"])
+@pytest.mark.parametrize("kind", LAST_WRITES)
+@pytest.mark.parametrize("hosts", [1, 3, 5])
+async def test_writes_of_one_namespace_keep_their_order_in_a_backlog(hosts, kind, request_id):
+    async with VirtualCluster.local(hosts) as cluster:
+        kv = cluster.hosts["a"].kv
+        await kv.delete("key")
+        earlier = [kv.put(str(number), bytes(100_000)) for number in range(5)]
+        await asyncio.gather(
+            *earlier, kv.put("key", 1), LAST_WRITES[kind](kv, request_id=request_id)
+        )
+        assert await kv.get("key") == 2

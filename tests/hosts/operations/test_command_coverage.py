@@ -59,10 +59,10 @@ ROWS = {
     **rows(1, commands.open_session(0), commands.close_session(), **HOST_CONTROL),
     **rows(1, PUT, commands.compare_and_set("k", b"v", ns=NS), **CLIENT_DATA),
     **rows(1, commands.delete("k", NS), commands.delete_prefix("k", NS), **CLIENT_DELETE),
-    **rows(1, commands.txn([], [PUT]), clients=True, charged=True, flow=False),
+    **rows(1, commands.txn([], [PUT]), **CLIENT_DATA),
+    **rows(1, commands.get("k", NS), commands.range_("k", ns=NS), **CLIENT_DELETE),
     **rows(
         1,
-        *(commands.get("k", NS), commands.range_("k", ns=NS)),
         *(commands.lease_grant(5000), commands.lease_revoke(1)),
         *(commands.lock_acquire("n", 1), commands.lock_release("n", 1)),
         *(commands.election_campaign("n", 1), commands.election_resign("n", 1)),
@@ -108,7 +108,7 @@ DOCUMENTED_AS["JOB_FINISH"] = "finish_job"
 def client_may_propose(command, version=COMMAND_VERSION):
     """Return whether a host lets a client's command into the log of a group of this version."""
 
-    call = Mock(role="admin")
+    call = Mock(role="admin", request=Mock(body=b"", fence=True))  # a fence makes it a coroutine
     group = call.host.runtime.group
     group.propose = AsyncMock()
     group.machine.command_version = version
