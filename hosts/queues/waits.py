@@ -173,7 +173,7 @@ class Waits:
         """Withdraw the takes of hosts that are down or have restarted. Call it before a put."""
         about, own = self._group.versions.about, self._writes.host
         for id_, waiter in self._group.machine.jobs.waiters(queue, 0).items():
-            if waiter.host and waiter.host != own:
+            if waiter.unfilled and waiter.host not in ("", own):
                 host, _, run_id = waiter.host.rpartition("/")
                 if not self._is_up(host) or about(host).get(RELAY) != int(run_id):
                     self._withdraw(queue, 0, id_)

@@ -101,6 +101,14 @@ def idle_workers(version):
         yield jobs.put("offered", NOW_MS, new_jobs(*"abcd"))
 
 
+def withdrawn_offers(version):
+    take = Take(0, 4, TTL_MS, taker=1, process=4, waiter=7)
+    yield jobs.exchange("q", NOW_MS, [], take, "a")
+    yield jobs.put("q", NOW_MS, new_jobs("offered"))
+    yield jobs.exchange("q", NOW_MS, [], Take(0, 0, 1, taker=2, waiter=7))
+    yield jobs.exchange("q", NOW_MS, [], take._replace(taker=3), "b")
+
+
 def crowded_requests(version):
     value = codec.encode_value(bytes(900_000))
     yield commands.turn_requests(0)
@@ -138,6 +146,7 @@ SCENARIOS = {
     failed_jobs: (7, 9, 10, 11),
     priorities_of_a_key: (7, 9, 10, 11),
     idle_workers: (7, 9, 10, 11),
+    withdrawn_offers: (11,),
     crowded_requests: (7, 9),
     revoked_locks: (11,),
     handled_messages: (11,),

@@ -58,6 +58,7 @@ from quorate.core.machine.results import Result, failure_code
 from quorate.core.machine.store import JOBS
 from quorate.core.machine.write_batch import WriteBatch
 from quorate.core.values import codec
+from quorate.core.version import SAFE_DEFAULTS_VERSION
 
 Handler = Callable[[list[Any]], Result]
 
@@ -311,8 +312,16 @@ class JobApplier:
         if take.waiter:
             terms = take.taker, take.ttl_ms, take.process, (), take.stage_names
             waiter = Waiter(take.count - len(taken), self._fx.revision, host, *terms)
+            if not host and table.version() >= SAFE_DEFAULTS_VERSION:
+                waiter = self._with_open_offer(queue, stage.waiters.get(take.waiter)) or waiter
             stage.wait(take.waiter, waiter, is_overdue=take.mode == OVERDUE)
         return taken
+
+    def _with_open_offer(self, queue: Queue, waiter: Waiter | None) -> Waiter | None:
+        """Return what stays of a withdrawn waiter, so that its next take can release its offer."""
+        if waiter and any((queue.name, id_) in self._table.running for id_ in waiter.offered):
+            return waiter._replace(asked=len(waiter.offered))
+        return None
 
     def _recall(self, queue: Queue, take: Take) -> None:
         """End the delay of the first misplaced jobs, if this taker can continue them.

@@ -432,3 +432,22 @@ def test_few_finished_jobs_stay_decoded():
     assert {(row.status, value) for row, value in map(partial(jobs.get, "q"), ids)} == {
         ("done", b"r")
     }
+
+
+@pytest.mark.parametrize("version", [11, 12])
+def test_a_worker_that_returns_through_another_host_gets_the_job_of_its_lost_offer(version):
+    """Another host has withdrawn its take meanwhile. Version 11 left the job until its TTL."""
+    harness = MachineHarness()
+    harness.do(commands.tick(1, 1, NOW, 0, version))
+
+    def standing_take(host, waiter=7):
+        terms = jc.Take(0, 8, 10_000, next(_takers), process=4, waiter=waiter)
+        return harness.do(jc.exchange("q", NOW, [], terms, host))[2]
+
+    assert standing_take("dead/1") == []
+    put(harness, ["lost"])
+    harness.do(jc.exchange("q", NOW, [], jc.Take(0, 0, 1, next(_takers), waiter=7)))
+    assert standing_take("b/1", waiter=11) == []
+    put(harness, ["next"])
+    assert harness.machine.jobs.waiters("q", 0)[11].offered == ["next"]
+    assert standing_take("b/1") == ["lost"] * (version == 12)
