@@ -156,8 +156,8 @@ async def change(
             behind = index > group.applied_index  # this host's disk is full, so its state lags
             level = "linearizable" if behind else "local"
     raise NotCommitted(
-        f"change {key!r}: other writers changed the key first in all {tries} attempts before the "
-        "deadline"
+        f"change {key!r}: none of {tries} attempts succeeded before the deadline; other writers "
+        "may keep changing the key"
     )
 
 
