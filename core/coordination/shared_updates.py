@@ -16,7 +16,7 @@ from contextvars import Context, copy_context
 from copy import copy
 from functools import partial
 from itertools import pairwise
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 from quorate.core.calls.retry import Retry
 from quorate.core.coordination.read_modify_write import (
@@ -48,10 +48,8 @@ PAUSE_WRITES: Final = 4
 the leader would win every compare.
 """
 
-R_co = TypeVar("R_co", covariant=True)
 
-
-class KeyWriter(Protocol[R_co]):
+class KeyWriter[R](Protocol):
     """Makes the writes of one call, or of a chain that begins with that call."""
 
     @property
@@ -65,7 +63,7 @@ class KeyWriter(Protocol[R_co]):
         timeout: float | None,
         on_progress: Callable[[], float],
         add_writes: WriteExtender,
-    ) -> R_co:
+    ) -> R:
         """Read, modify and write until the compare holds. See `change`."""
         ...
 
@@ -75,7 +73,7 @@ class KeyWriter(Protocol[R_co]):
         """Replace `before` with `value`. `base` is what `write` has passed to `add_writes`."""
         ...
 
-    def result(self, applied: Applied) -> R_co | None:
+    def result(self, applied: Applied) -> R | None:
         """Return the result of a write or a link, or None if it has lost its compare."""
         ...
 

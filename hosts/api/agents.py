@@ -12,7 +12,6 @@ from typing import (
     Any,
     Final,
     TypedDict,
-    TypeVar,
     Unpack,
     cast,
     overload,
@@ -53,8 +52,6 @@ from quorate.hosts.topics.topic_service import TopicService
 if TYPE_CHECKING:
     from quorate.hosts.runs.runs import Runs
 
-A = TypeVar("A", bound=AgentHooks)
-C = TypeVar("C", bound=type[AgentHooks])
 
 POLICIES: Final = ("fail", "use_existing", "replace")
 ORPHANS: Final = ("stop", "continue", "adopt")
@@ -119,7 +116,7 @@ class Agents(PublicApi):
     # --- classes ----------------------------------------------------------------------------------
 
     @overload
-    def register(self, cls: C) -> C: ...
+    def register[C: type[AgentHooks]](self, cls: C) -> C: ...
     @overload
     def register(self, cls: str) -> str: ...
     def register(self, cls: Any) -> Any:
@@ -202,7 +199,7 @@ class Agents(PublicApi):
 
     @unfenced
     @resends_refusals
-    async def start(
+    async def start[A: AgentHooks](
         self,
         cls: type[A] | A | str,
         name: str,
@@ -307,7 +304,9 @@ class Agents(PublicApi):
             self._check_args(cls, name, args)
         return cast(A, self._known(cls, name, None))
 
-    async def spawn(self, cls: type[A], *, args: Mapping[str, Any] | None = None) -> A:
+    async def spawn[A: AgentHooks](
+        self, cls: type[A], *, args: Mapping[str, Any] | None = None
+    ) -> A:
         """Create an unnamed, short-lived agent on this host.
 
         The agent is not in the directory and has no `self.state`. It ends with the turn or task
@@ -539,7 +538,7 @@ class Agents(PublicApi):
     @overload
     def get(self, *, name: str) -> Any: ...
     @overload
-    def get(self, cls: type[A] | A, name: str, **start: Unpack[Start]) -> A: ...
+    def get[A: AgentHooks](self, cls: type[A] | A, name: str, **start: Unpack[Start]) -> A: ...
     @overload
     def get(self, cls: str, name: str, **start: Unpack[Start]) -> Any: ...
     def get(self, cls: Any = "", name: str = "", **start: Unpack[Start]) -> Any:

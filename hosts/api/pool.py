@@ -15,7 +15,7 @@ from collections import Counter, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from functools import partial
 from hashlib import blake2b
-from typing import Any, Final, Generic, Self, TypeVar, Unpack, cast
+from typing import Any, Final, Self, Unpack, cast
 from weakref import WeakValueDictionary
 
 from quorate.core.errors import AgentNotFound, BreakerOpen, Overloaded, StartFailed, UsageError
@@ -26,9 +26,6 @@ from quorate.hosts.api.agents import Start
 from quorate.hosts.api.start_plans import START_S, Blueprint, KindOf, ProxyOf
 from quorate.hosts.api.supervisor import AGENTS_MAX, Child
 
-A = TypeVar("A", bound=Agent)
-V = TypeVar("V")
-R = TypeVar("R")
 LOAD_RATIO: Final = 1.25
 STICKY_CALLS: Final = 16
 """A key moves off its member when that member's pending calls reach both this number and
@@ -125,7 +122,7 @@ class _Everybody(_Route):
         return await asyncio.gather(*(self._ask(name, method, args, kwargs) for name in names))
 
 
-class Pool(Blueprint, Agent, Generic[A]):
+class Pool[A: Agent](Blueprint, Agent):
     """A fixed number of agents of one class that share the calls made to them.
 
     Pass a `Pool` to `agents.start`, and use the handle that it returns. The members are named
@@ -211,7 +208,7 @@ class Pool(Blueprint, Agent, Generic[A]):
         """
         return cast(A, _Route(self._members, str(key), {}))
 
-    async def map(
+    async def map[V, R](
         self, method: Callable[[A, V], Awaitable[R]], values: Iterable[V]
     ) -> AsyncIterator[R]:
         """Call a method once for each value, spreading the calls over the members.

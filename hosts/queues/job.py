@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Generator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, NamedTuple, Self, Unpack
 
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import JobFailed, UsageError
@@ -24,8 +24,6 @@ if TYPE_CHECKING:
     from quorate.core.machine.jobs.job_rows import Verb
     from quorate.hosts.queues.job_service import Jobs
     from quorate.hosts.queues.worker_messages import View
-
-T = TypeVar("T")
 
 
 class QueueRef(NamedTuple):
@@ -65,7 +63,7 @@ class QueueRef(NamedTuple):
         return view
 
 
-class Job(PublicApi, Awaitable[Any], Generic[T]):
+class Job[T](PublicApi, Awaitable[Any]):
     """A handle for one job of a queue.
 
     `await job` waits without a timeout and returns the job's result. It raises `JobFailed` if the

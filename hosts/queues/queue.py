@@ -11,7 +11,7 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, Unpack
 
 from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.calls.background_calls import call_context, wait_for_earlier_turns
@@ -70,8 +70,6 @@ if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
     from quorate.hosts.agents.model.turn import Turn
     from quorate.hosts.queues.job_service import Jobs
-
-_R = TypeVar("_R")
 
 TAKE_TTL_S: Final = 30.0
 WORK_TTL_S: Final = 10.0
@@ -228,9 +226,9 @@ class Queue(Generic[V]):
             return jobs[0]
         return await put(change)
 
-    async def _fenced(
-        self, put: Callable[[WriteKeywords], Awaitable[_R]], change: WriteKeywords
-    ) -> _R:
+    async def _fenced[R](
+        self, put: Callable[[WriteKeywords], Awaitable[R]], change: WriteKeywords
+    ) -> R:
         """Make a put for which the release of the caller's locks waits."""
         if not change.get("request_id"):  # only the cluster can recognise a repeat
             refuse_if_lost(self._transport)

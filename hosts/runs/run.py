@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Generator
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Unpack
 
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.hosts.runs.result_metadata import read_result
@@ -23,10 +23,8 @@ from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 if TYPE_CHECKING:
     pass
 
-R = TypeVar("R")
 
-
-class Run(Awaitable[R], Generic[R]):
+class Run[R](Awaitable[R]):
     """A handle for one run (durable workflow), from `host.runs.start` or `host.runs.get`.
 
     `await run` waits without a time limit and returns the result of the method. It raises the

@@ -12,14 +12,11 @@ import functools
 import inspect
 from collections.abc import Callable, Coroutine
 from threading import get_ident
-from typing import Any, Final, NamedTuple, ParamSpec, TypeVar
+from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import UsageError
 from quorate.core.overload_errors import NOT_STARTED, OverloadTimeout
 from quorate.hosts.agents.model.turn import current_turn
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 BLOCKING: Final = "__quorate_blocking__"
 POOL: Final = "default"
@@ -37,7 +34,7 @@ class PoolOptions(NamedTuple):
     """The size of the pool. None leaves it to the other methods that use the pool."""
 
 
-def blocking(
+def blocking[**P, R](
     *, pool: str = POOL, concurrency: int | None = None
 ) -> Callable[[Callable[P, R]], Callable[P, Coroutine[Any, Any, R]]]:
     """Run a plain (not async) method of an agent in a thread, so that it may block.

@@ -11,7 +11,7 @@ import subprocess
 import sys
 from functools import cache
 from importlib import import_module
-from typing import TypeVar, is_typeddict
+from typing import is_typeddict
 
 import quorate
 from quorate.core.calls.local_pages import LocalPages
@@ -27,17 +27,18 @@ HEAD = '''"""Generated from the async API by `make stub`. Do not edit."""
 
 import builtins
 from collections.abc import Callable, Iterator
-from typing import Any, Generic, Protocol, TypedDict, TypeVar, overload
+from typing import Any, Generic, Protocol, TypedDict, overload
 '''
 STREAM = """
-_T = TypeVar("_T")
-_R = TypeVar("_R")
-_Row = TypeVar("_Row", covariant=True)
-class _Stream(Iterator[_Row], Protocol[_Row]):
-    def next(self, timeout: float | None = None) -> _Row: ...
+class _Stream[T](Iterator[T], Protocol):
+    def next(self, timeout: float | None = None) -> T: ...
 """
 DUNDERS = {f"__a{name}__": f"__{name}__" for name in ("enter", "exit", "iter", "next")}
-KEPT = {"quorate.core.coordination.mirror.Followed", "quorate.hosts.queues.handler_runner.Stage"}
+KEPT = {
+    "quorate.core.coordination.mirror.Followed",
+    "quorate.hosts.agents.model.hooks.AgentHooks",
+    "quorate.hosts.queues.handler_runner.Stage",
+}
 """Types that are the same in the synchronous and the asynchronous API."""
 HIDDEN = {"Pages": {"send", "throw", "close"}, "Budget": {"__await__"}}
 
@@ -85,10 +86,8 @@ class Stub(ast.NodeTransformer):
         found = getattr(import_module(module), name, None)
         if name in ("list", "set", "type"):  # methods have these names
             return parsed(f"builtins.{name}")
-        if found is None and hasattr(builtins, name):
+        if found is None and (hasattr(builtins, name) or len(name) == 1):  # or a type parameter
             return node
-        if isinstance(found, TypeVar) and name in ("T", "R"):
-            return parsed(f"_{name}")
         if name in ("AsyncIterator", "AgentPages", "Work"):
             self.visit_type(LocalPages)
             self.imports.add("from quorate.hosts.api.listing import AgentInfo")
@@ -123,6 +122,10 @@ class Stub(ast.NodeTransformer):
             return self.visit(node.slice) if self.takes_work else parsed("Any")
         return self.generic_visit(node)
 
+    def type_parameters(self, node):
+        names = ", ".join(ast.unparse(self.visit(one)) for one in node.type_params)
+        return names and f"[{names}]"
+
     def function(self, node):
         self.takes_work = node.name in TAKE_WORK
         args, returns = node.args, node.returns
@@ -141,7 +144,8 @@ class Stub(ast.NodeTransformer):
         if gives == "V" and self.inherited_value:
             gives = self.inherited_value
         name = DUNDERS.get(node.name, node.name)
-        text = f"{marks}def {name}({ast.unparse(self.visit(args))}) -> {gives}: ..."
+        generic = self.type_parameters(node)
+        text = f"{marks}def {name}{generic}({ast.unparse(self.visit(args))}) -> {gives}: ..."
         if name == "__next__":
             text += f"\ndef next(self, timeout: float | None = None) -> {gives}: ..."
         return text
@@ -173,8 +177,6 @@ class Stub(ast.NodeTransformer):
             self.module, node = part.__module__, node_of(part)
             if is_typeddict(cls):
                 bases = [*(ast.unparse(self.visit(one)) for one in node.bases), "total=False"]
-            elif part is cls and cls.__name__.endswith("Pages"):
-                bases = ["Generic[_T]"]
             elif part is cls:
                 generic = (one for one in node.bases if ast.unparse(one).startswith("Generic"))
                 bases += [ast.unparse(self.visit(one)) for one in generic]
@@ -193,7 +195,8 @@ class Stub(ast.NodeTransformer):
                     lines.append(self.function(one))
             seen |= {name for name, _ in members}
         body = "\n".join(lines or ["..."]).replace("\n", "\n    ")
-        return f"class {self.visit_type(cls)}({', '.join(bases)}):\n    {body}"
+        generic = self.type_parameters(node_of(cls))
+        return f"class {self.visit_type(cls)}{generic}({', '.join(bases)}):\n    {body}"
 
 
 def made():
