@@ -46,20 +46,23 @@ def put_in_place(path: Path, content: str | bytes) -> None:
         raise NotWritten(f"{path} could not be written: {error.strerror}") from error
 
 
-def read(path: Path) -> dict[str, Any]:
-    """Read a result file. Raises `WrongResult`."""
+def read_document(path: Path, schema: str, remedy: str) -> dict[str, Any]:
+    """Read a JSON object with this schema. Raises `WrongResult`, which names the `remedy`."""
     try:
-        result: Any = json.loads(path.read_bytes())
+        found: Any = json.loads(path.read_bytes())
     except OSError as error:
-        raise WrongResult(f"{path}: {error.strerror}") from error
+        raise WrongResult(f"{path}: {error.strerror}: {remedy}") from error
     except (ValueError, RecursionError) as error:
         raise WrongResult(f"{path} is not a JSON document: {error}") from error
-    schema = cast(dict[str, Any], result).get("schema") if isinstance(result, dict) else None
-    if schema != SCHEMA:
-        raise WrongResult(
-            f"{path} has the schema {schema!r}, this version reads {SCHEMA!r}: measure again"
-        )
-    document = cast(dict[str, Any], result)
+    its = cast(dict[str, Any], found).get("schema") if isinstance(found, dict) else None
+    if its != schema:
+        raise WrongResult(f"{path} has the schema {its!r}, this version reads {schema!r}: {remedy}")
+    return cast(dict[str, Any], found)
+
+
+def read(path: Path) -> dict[str, Any]:
+    """Read a result file. Raises `WrongResult`."""
+    document = read_document(path, SCHEMA, "measure again")
     missing = [key for key in KEYS if not isinstance(document.get(key), dict)]
     if missing:
         raise WrongResult(f"{path} is not a whole result: it has no {', '.join(missing)}")

@@ -19,14 +19,14 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Literal, cast
+from typing import Any, Literal
 
 from quorate.bench.guard import celery_counts, client_times
 from quorate.bench.guard.count import count, python_version
 from quorate.bench.guard.operation_counts import count_operations
 from quorate.bench.report.blocks import Table
 from quorate.bench.report.columns import small
-from quorate.bench.results_file import NotWritten, WrongResult, put_in_place
+from quorate.bench.results_file import NotWritten, WrongResult, put_in_place, read_document
 
 SCHEMA = "quorate-guard/1"
 EXPECTED = Path(__file__).parents[1] / "results" / "guard.json"
@@ -120,14 +120,7 @@ def table(findings: list[Finding]) -> Table:
 
 def read(path: Path) -> dict[str, Any]:
     """Read the file of expected values. Raises `WrongResult`."""
-    try:
-        found: Any = json.loads(path.read_text(encoding="utf-8"))
-    except (OSError, ValueError) as error:
-        raise WrongResult(f"{path} cannot be read ({error}): make it with --renew") from error
-    schema = cast(dict[str, Any], found).get("schema") if isinstance(found, dict) else None
-    if schema != SCHEMA:
-        raise WrongResult(f"{path} has the schema {schema!r}, not {SCHEMA!r}: --renew")
-    return cast(dict[str, Any], found)
+    return read_document(path, SCHEMA, "make it with --renew")
 
 
 def renewed(before: dict[str, Any] | None, version: str, counts: dict[str, float]) -> str:
