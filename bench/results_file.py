@@ -53,7 +53,7 @@ def read_document(path: Path, schema: str, remedy: str) -> dict[str, Any]:
     except OSError as error:
         raise WrongResult(f"{path}: {error.strerror}: {remedy}") from error
     except (ValueError, RecursionError) as error:
-        raise WrongResult(f"{path} is not a JSON document: {error}") from error
+        raise WrongResult(f"{path} is not a JSON document ({error}): {remedy}") from error
     its = cast(dict[str, Any], found).get("schema") if isinstance(found, dict) else None
     if its != schema:
         raise WrongResult(f"{path} has the schema {its!r}, this version reads {schema!r}: {remedy}")

@@ -3,25 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Generator
-from typing import TYPE_CHECKING, Any, Unpack
+from typing import Any, Unpack
 
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.hosts.runs.result_metadata import read_result
 from quorate.hosts.runs.retention import next_erasures
-from quorate.hosts.runs.rows import (
-    check_channel,
-    check_name,
-)
+from quorate.hosts.runs.rows import check_channel, check_name
 from quorate.hosts.runs.run_handle_service import RunHandleService
 from quorate.hosts.runs.timeline import PAGE_ENTRIES_MAX, check_page
-from quorate.hosts.runs.watch import (
-    RunPieces,
-    RunWatch,
-)
+from quorate.hosts.runs.watch import RunPieces, RunWatch
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
-
-if TYPE_CHECKING:
-    pass
 
 
 class Run[R](Awaitable[R]):

@@ -118,9 +118,9 @@ def test_injected_bug_hosts_wait_for_a_lost_dependency(monkeypatch):
 def test_a_backup_skips_empty_partitions(monkeypatch):
     states, asked = BackupHandler._states, []
 
-    async def counted(request_handler, args):
-        asked.append(args[1])
-        return await states(request_handler, args)
+    async def counted(request_handler, number, store, *args):
+        asked.append(store)
+        return await states(request_handler, number, store, *args)
 
     monkeypatch.setattr(BackupHandler, "_states", counted)
     with Hosts(5) as hosts:

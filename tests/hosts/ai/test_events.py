@@ -72,7 +72,7 @@ async def test_events_have_a_cursor_of_their_own_and_can_be_read_after_the_end(s
             assert await read(run, after) == events[after:]
         assert [token async for token in run.pieces()] == ["got", " receipt-5"]
         # To hosts of earlier releases, the rows of events are empty and come first.
-        machine = cluster.hosts["a"].runs.get(run.id)._group.machine
+        machine = cluster.hosts["a"].runtime.group.machine
         rows = [read_pieces(row) for row in machine.kv_rows(f"{run.id}*", PIECES)]
         assert rows[0][0] == 0 and rows[-1][0] == sum(len(row[2]) for row in rows) == 2
 
