@@ -64,6 +64,7 @@ def test_a_client_lists_more_than_one_message_holds(bug, monkeypatch):
     monkeypatch.setattr(values, "BODY_BYTES_MAX", 16 << 20)
     if bug:
         monkeypatch.setattr("quorate.core.machine.reads._size_of", lambda _: 0)
+        monkeypatch.setattr("quorate.core.machine.reads._PAGE_SCAN_BYTES", None)
 
     async def scenario(cluster, client):
         for number in range(20):

@@ -83,7 +83,7 @@ async def test_missed_times_are_one_run_and_overlap_can_be_refused():
 @pytest.mark.parametrize("how", ["forget", "retry", "switch and retry"])
 async def test_runs_do_not_overlap_after_a_new_schedule_or_a_retry(how, is_injected, monkeypatch):
     if is_injected:
-        for module in ("schedules", "run"):
+        for module in ("schedules", "run_handle_service"):
             monkeypatch.setattr(
                 f"quorate.hosts.runs.{module}.with_schedule_key", lambda _, run: run
             )
