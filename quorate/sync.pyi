@@ -540,9 +540,23 @@ class Agents:
     def spawn[A: AgentHooks](
         self, cls: builtins.type[A], *, args: Mapping[str, Any] | None = None
     ) -> Any: ...
-    def stop(self, name: str, reason: str = "stopped", **change: Unpack[WriteKeywords]) -> bool: ...
+    def stop(
+        self,
+        name: str,
+        reason: str = "stopped",
+        *,
+        timeout: float | None = None,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
+    ) -> bool: ...
     def stop_matching(
-        self, text: str, reason: str = "stopped", **change: Unpack[WriteKeywords]
+        self,
+        text: str,
+        reason: str = "stopped",
+        *,
+        timeout: float | None = None,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
     ) -> int: ...
     def restart(self, name: str, **change: Unpack[WriteKeywords]) -> bool: ...
     def move(
@@ -604,7 +618,15 @@ class Agents:
     def inspect(
         self, name: str, *, limit: int = 1000, timeout: float | None = None
     ) -> dict[str, Any]: ...
-    def update_meta(self, name: str, meta: Any, **change: Unpack[WriteKeywords]) -> None: ...
+    def update_meta(
+        self,
+        name: str,
+        meta: Any,
+        *,
+        timeout: float | None = None,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
+    ) -> None: ...
     def hosts(self) -> builtins.list[dict[str, Any]]: ...
     def dead_letters(self, name: str | None = None) -> builtins.list[DeadLetter]: ...
     def reports(self) -> builtins.list[Any]: ...

@@ -110,9 +110,7 @@ class AgentService:
         self._read_letters = read_letters
         self._migration = migration
         self._topics = topics
-
-    def _until(self, timeout: float | None) -> float:
-        return deadline_of(self.group, timeout)
+        self._until = partial(deadline_of, context.group)
 
     @staticmethod
     def known_class(
@@ -484,7 +482,7 @@ def deadline_of(group: GroupTransport, timeout: float | None) -> float:
     return group.clock.monotonic() + group.seconds(timeout)
 
 
-async def _all(work: Iterable[Coroutine[Any, Any, bool]]) -> list[bool]:
+async def _all(work: Iterable[Coroutine[Any, Any, bool]]) -> list[Any]:
     """Await the coroutines with limited concurrency. Raise the first error after all have ended."""
     limit = asyncio.Semaphore(STOPS_AT_ONCE)
 
@@ -493,6 +491,7 @@ async def _all(work: Iterable[Coroutine[Any, Any, bool]]) -> list[bool]:
             return await each
 
     results = await asyncio.gather(*map(one, work), return_exceptions=True)
-    if errors := [result for result in results if isinstance(result, BaseException)]:
-        raise errors[0]
-    return [result for result in results if isinstance(result, bool)]
+    for result in results:
+        if isinstance(result, BaseException):
+            raise result
+    return results

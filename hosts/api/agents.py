@@ -331,7 +331,13 @@ class Agents(PublicApi):
     # --- stopping ---------------------------------------------------------------------------------
 
     async def stop(
-        self, name: str, reason: str = "stopped", **change: Unpack[WriteKeywords]
+        self,
+        name: str,
+        reason: str = "stopped",
+        *,
+        timeout: float | None = None,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
     ) -> bool:
         """Stop an agent, together with the agents that depend on it as owner or through a link.
 
@@ -341,8 +347,10 @@ class Agents(PublicApi):
         Args:
             name: The name of the agent.
             reason: Passed to `on_stop` and to monitors. It is truncated to 300 characters.
-            **change: `timeout` in seconds, `request_id` and `retry`. With a `request_id`, a repeat
-                does not stop a later incarnation.
+            timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
+            request_id: Makes the call idempotent: a repeat does not stop a later incarnation.
+            retry: The number of attempts, or a `Retry`, for transient failures. All attempts share
+                one request ID.
 
         Returns:
             Whether the agent existed.
@@ -351,18 +359,29 @@ class Agents(PublicApi):
             UsageError: An argument is invalid.
             Unavailable: The cluster did not answer in time.
         """
-        return await self._service.stop(name, reason, **change)
+        return await self._service.stop(
+            name, reason, timeout=timeout, request_id=request_id, retry=retry
+        )
 
     async def stop_matching(
-        self, text: str, reason: str = "stopped", **change: Unpack[WriteKeywords]
+        self,
+        text: str,
+        reason: str = "stopped",
+        *,
+        timeout: float | None = None,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
     ) -> int:
         """Stop all agents whose names match a pattern: those that `list` returns for it.
 
         Args:
             text: A pattern with at least one `*`, which matches any characters, as in "user:7:*".
             reason: Passed to `on_stop` and to monitors.
-            **change: `timeout` in seconds, `request_id` and `retry`. With a `request_id`, a repeat
-                stops the remaining agents, but none that were started after the first call.
+            timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
+            request_id: Makes the call idempotent: a repeat stops the remaining agents, but none
+                that were started after the first call.
+            retry: The number of attempts, or a `Retry`, for transient failures. All attempts share
+                one request ID.
 
         Returns:
             The number of agents that were stopped.
@@ -376,7 +395,9 @@ class Agents(PublicApi):
                 f"the pattern {text!r:.60} has no '*', so nothing was stopped: use stop() for one "
                 "agent, or a pattern such as 'user:7:*'"
             )
-        return await self._service.stop_matching(text, reason, **change)
+        return await self._service.stop_matching(
+            text, reason, timeout=timeout, request_id=request_id, retry=retry
+        )
 
     async def restart(self, name: str, **change: Unpack[WriteKeywords]) -> bool:
         """Restart an agent that is marked as failed. It keeps its state, owners and reminders.
@@ -814,20 +835,33 @@ class Agents(PublicApi):
         """
         return await self._service.inspect(timeout, name, limit)
 
-    async def update_meta(self, name: str, meta: Any, **change: Unpack[WriteKeywords]) -> None:
+    async def update_meta(
+        self,
+        name: str,
+        meta: Any,
+        *,
+        timeout: float | None = None,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
+    ) -> None:
         """Replace the metadata of a live agent.
 
         Args:
             name: The name of the agent.
             meta: The new metadata; at most 4 KiB.
-            **change: `timeout` in seconds, `request_id` and `retry`.
+            timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
+            request_id: Makes the call idempotent.
+            retry: The number of attempts, or a `Retry`, for transient failures. All attempts share
+                one request ID.
 
         Raises:
             AgentNotFound: The agent does not exist.
             UsageError: `meta` is too large or cannot be encoded.
             Unavailable: The cluster did not answer in time.
         """
-        await self._service.update_meta(name, meta, **change)
+        await self._service.update_meta(
+            name, meta, timeout=timeout, request_id=request_id, retry=retry
+        )
 
     def hosts(self) -> list[dict[str, Any]]:
         """List the hosts that run agents.
