@@ -22,7 +22,7 @@ from quorate.bench.systems import LANGGRAPH
 COMMAND = "python -m quorate.bench.measure"
 SYSTEMS = [
     *("quorate", "etcd", "redis", "redis-waitaof", "celery", "celery-quorate", "dbos-postgres"),
-    *("quorate-client", "etcd-python"),
+    *("quorate-client", "etcd-python", "bare"),
     *(kind.name for kind in LANGGRAPH),
 ]
 TRADEOFFS = tradeoffs.Settings(repetitions=2)

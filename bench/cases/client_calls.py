@@ -13,6 +13,7 @@ from typing import Any, Final
 from quorate.bench import paired_ratios
 from quorate.bench.cases.context import Context
 from quorate.bench.load.closed_loop import Load, summary_of
+from quorate.bench.systems.bare import BareCluster
 from quorate.bench.systems.base import System
 from quorate.bench.systems.etcd_python import EtcdPython
 from quorate.bench.systems.processes import run_load
@@ -55,15 +56,20 @@ async def ask(context: Context) -> None:
             load = partial(burst, call=call, in_flight=callers, seconds=seconds)
             row: dict[str, Any] = {"via": via, "call": call, "in_flight": callers}
             sides = {"quorate": load(systems[QuorateClients.name], via)}
-            await sides["quorate"]()
+            if BareCluster.name in systems:
+                sides["bare"] = load(systems[BareCluster.name], via)
+            for warm_up in sides.values():
+                await warm_up()
             if etcd is not None:
                 names = ("HTTP",) if via == "HTTP" else ("aetcd", "HTTP")
                 row["etcd_via"] = await _fastest({name: load(etcd, name) for name in names})
                 sides["etcd"] = load(etcd, row["etcd_via"])
             loads = await paired_ratios.alternate(sides, context.plan.pairs, warm_up=False)
             row |= {name: summary_of(each) for name, each in loads.items()}
-            if etcd is not None:
-                row["ratio"] = paired_ratios.ratio(*map(paired_ratios.rates, loads.values()))
+            rates = {name: paired_ratios.rates(each) for name, each in loads.items()}
+            for figure, side in (("ratio", "quorate"), ("bare_ratio", "bare")):
+                if {side, "etcd"} <= rates.keys():
+                    row[figure] = paired_ratios.ratio(rates[side], rates["etcd"])
             context.found.setdefault("client_calls", []).append(row)
             context.echo(
                 f"client_calls: {via}, {call}, {callers}: {row['quorate']['ops_per_s']:,.0f}/s"

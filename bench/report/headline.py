@@ -79,6 +79,7 @@ def clients_blocks(rows: list[Row]) -> Iterator[Block]:
         ("etcd's client", lambda row: row.get("etcd_via", "-")),
         ("Ratio", lambda row: cells(row.get("ratio", no_ratio))[0]),
         ("Quartiles", lambda row: cells(row.get("ratio", no_ratio))[1]),
+        ("Bare cluster", lambda row: cells(row.get("bare_ratio", no_ratio))[0]),
     )
     ratios = [metric(row, "ratio.value") for row in rows]
     if ratios and all(ratio > 0 for ratio in ratios):

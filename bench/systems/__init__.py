@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from quorate.bench.systems.agent_system import AgentSystem
+from quorate.bench.systems.bare import BareCluster
 from quorate.bench.systems.base import System
 from quorate.bench.systems.casty import Casty
 from quorate.bench.systems.celery import Celery, CeleryOnQuorate
@@ -21,7 +22,7 @@ SYSTEMS: dict[str, type[System]] = {
     system.name: system
     for system in (
         *(QuorateGroup, QuorateClients, PySyncObj, PySyncObjUnbatched, Etcd, EtcdPython),
-        *(Redis, RedisWait, RedisWaitAof, Celery, CeleryOnQuorate),
+        *(BareCluster, Redis, RedisWait, RedisWaitAof, Celery, CeleryOnQuorate),
     )
 }
 """The key-value and queue systems as the report lists them, quorate first."""

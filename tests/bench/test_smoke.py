@@ -72,7 +72,8 @@ def test_a_tiny_run_of_the_main_operations_leaves_nothing(tmp_path: Path) -> Non
 def test_a_tiny_run_makes_every_call_from_another_process(tmp_path: Path) -> None:
     data, out = tmp_path / "data", tmp_path / "result.json"
     data.mkdir()
-    only = ["--only", "client_calls", "--systems", "quorate-client", "--seconds", "0.01"]
+    only = ["--only", "client_calls", "--systems", "quorate-client", "--systems", "bare"]
+    only += ["--seconds", "0.01"]
     done = subprocess.run(
         bench(*only, "--data", str(data), "--json", str(out)),
         env=ENV,
@@ -81,8 +82,9 @@ def test_a_tiny_run_makes_every_call_from_another_process(tmp_path: Path) -> Non
         timeout=600,
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    loads = [row["quorate"] for row in results_file.read(out)["results"]["client_calls"]]
-    assert len(loads) == len(client_calls.ROWS)
+    rows = results_file.read(out)["results"]["client_calls"]
+    assert len(rows) == len(client_calls.ROWS)
+    loads = [row[side] for row in rows for side in ("quorate", "bare")]
     assert all(load["ops_per_s"] > 0 and load["errors"] == 0 for load in loads), loads
     assert "Calls from another process" in done.stdout
     assert running_below(data) == []
