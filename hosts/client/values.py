@@ -75,6 +75,7 @@ _UNTAGGED: Final = b"\xdd\0\0\0\1"
 """Starts an untagged body, as the longer form of that header."""
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
+_decode_kv_records = msgspec.msgpack.Decoder(list[KvRecord]).decode
 _new_kv_record = maker(KvRecord)
 
 
@@ -117,13 +118,13 @@ def _packed(value: Any, depth: int, is_compact: bool) -> Any:
     kind: type = type(value)  # pyright: ignore[reportUnknownVariableType]
     if kind in _SCALARS:
         return value
-    if kind is KvRecord:  # the answer to every `get`
+    if kind is KvRecord:  # the answer to every `get`, for which the general case is slow
         return "KvRecord", *value
     if _has_parts(kind) and depth < PARTS_DEPTH_MAX:
         if kind is list and len(value) > FEW_ITEMS:  # a long list needs no Python code for each
             kinds: set[type] = {*map(type, value)}
             if is_compact and kinds == {KvRecord}:
-                return ["KvRecords", value]
+                return ["KvRecords", _encode(value)]
             if all(map(_is_value, kinds)):
                 with suppress(UsageError):  # its items may still be within the limits of a value
                     return ["value", codec.encode_value(value)]
@@ -180,7 +181,7 @@ def _unpacked(packed: Any, depth: int) -> Any:
     if kind == "value":
         return (codec.decode_marked if parts[1:] else codec.decode_value)(parts[0])
     if kind == "KvRecords":
-        return list(map(_new_kv_record, parts[0]))
+        return _decode_kv_records(parts[0])
     if kind == "error":
         error = error_of(parts[0])
         for name in parts[1].keys() & DETAILS:
