@@ -38,7 +38,7 @@ from quorate.hosts.node.membership.client_redirect import admin_address
 from quorate.hosts.server.rpc.call import Call, checked
 from quorate.hosts.server.rpc.dispatch import dispatch_table
 from quorate.hosts.server.rpc.group import pulse_answer
-from quorate.hosts.settings.roles import ROLES, Role, demand
+from quorate.hosts.settings.roles import Role, demand
 
 CALLS: Final = dispatch_table()
 SPARE_RATIO: Final = 1.1
@@ -224,8 +224,7 @@ class CallHandler:
             raise Unsupported(f"host {host.id!r} knows no call {name!r}: is its release older?")
         host.check()
         function, changes, role = CALLS[name]
-        if ROLES.index(self.role) < ROLES.index(role):
-            demand(role, self.role, f"a change ({name})")
+        demand(role, self.role, f"a change ({name})")
         if changes and self._group.is_removed():  # Fail fast, so that the client fails over.
             raise RemovedFromCluster(
                 f"{name}: host {host.id!r} is no longer a member of the cluster"
