@@ -27,8 +27,8 @@ log = logging.getLogger("quorate.admin")
 _FITTING: Final[dict[object, type]] = {str: str, int: int, bytes: bytes, list[Any]: list}
 
 
-class Replies(Protocol):
-    """The part of `CallHandler` that a call uses."""
+class Connection(Protocol):
+    """The connection on which a call arrived. `CallHandler` implements it, and imports `Call`."""
 
     host: Host
     role: Role
@@ -54,27 +54,27 @@ class Call:
     _window_bytes = 0
     _room: asyncio.Event | None = None
 
-    def __init__(self, replies: Replies, request: frames.Request, changes: bool) -> None:
-        self._replies = replies
-        self.host = replies.host
-        self.role: Role = replies.role
-        self.client = replies.client
+    def __init__(self, connection: Connection, request: frames.Request, changes: bool) -> None:
+        self._connection = connection
+        self.host = connection.host
+        self.role: Role = connection.role
+        self.client = connection.client
         self.request = request
         self.changes = changes
         self.is_over = False
-        self._until = replies.now() + min(request.amount / 1000, TIMEOUT_MAX_S)
+        self._until = connection.now() + min(request.amount / 1000, TIMEOUT_MAX_S)
 
     @property
     def left_s(self) -> float:
         """The seconds left until the call's deadline."""
-        return max(0.001, self._until - self._replies.now())
+        return max(0.001, self._until - self._connection.now())
 
     def done(self) -> bool:
         return self.is_over
 
     def set_result(self, result: object) -> None:
         try:
-            self._replies.end(self, frames.ANSWER, self.query() if self.query else result)
+            self._connection.end(self, frames.ANSWER, self.query() if self.query else result)
         except Exception as error:
             self.set_exception(error)
 
@@ -84,7 +84,7 @@ class Call:
             log.error("the client call %s failed", name, exc_info=error)
             text = f"{name}: an unexpected error on host {self.host.id!r}; see its log"
             error = (OutcomeUnknown if self.changes else QuorateError)(text)
-        self._replies.end(self, frames.ERROR, error)
+        self._connection.end(self, frames.ERROR, error)
 
     def change(self, request_id: str | None) -> WriteKeywords:
         """Return the options for one attempt of a write. The client does the retries."""
@@ -93,7 +93,7 @@ class Call:
 
     async def put(self, piece: object) -> None:
         """Send a stream item, and wait until the client's flow control window has room."""
-        size_bytes = self._replies.send(frames.PIECE, self.request, piece)
+        size_bytes = self._connection.send(frames.PIECE, self.request, piece)
         self._window_bytes += size_bytes + frames.PIECE_BYTES
         while self._window_bytes >= frames.WINDOW_BYTES:
             self._room = asyncio.Event()
