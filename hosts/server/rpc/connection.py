@@ -62,13 +62,13 @@ ENDS: Final = {frames.ANSWER: "answered", frames.DROPPED: "no answer was given"}
 
 
 class CallHandler:
-    """Serves one client. Each write or forbidden call ends with `on_order(name, target, end)`."""
+    """Serves one client. Each write or forbidden call ends with `audit(name, target, end)`."""
 
     def __init__(
         self,
         host: Host,
         role: Role,
-        on_order: Callable[[str, Sequence[str], str], None],
+        audit: Callable[[str, Sequence[str], str], None],
         protocol: str = frames.PROTOCOL,
     ) -> None:
         self._protocol = protocol
@@ -77,7 +77,7 @@ class CallHandler:
         self._loop = asyncio.get_running_loop()
         self.host = host
         self.role: Role = role
-        self._on_order = on_order
+        self._audit = audit
         self.client = ConnectedClient(host.runtime.group.clock.monotonic, role)
         self._open: dict[int, Call] = {}
         self._unsent: deque[frames.Reply] = deque()
@@ -266,7 +266,7 @@ class CallHandler:
         except QuorateError as unsent:
             self.send(frames.ERROR, request, unsent, always=True)
         if call.changes or isinstance(value, Forbidden):
-            self._on_order(request.name, call.target, ENDS.get(kind) or type(value).__name__)
+            self._audit(request.name, call.target, ENDS.get(kind) or type(value).__name__)
 
     def send(
         self,

@@ -70,14 +70,14 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
 
     with_token = f" with {request[TOKEN]}" if request[TOKEN].secret else ""
 
-    def on_order(name: str, target: Sequence[str], end: str) -> None:
+    def audit(name: str, target: Sequence[str], end: str) -> None:
         if end == Forbidden.__name__:
             trace.refused(request, " ".join(("a client's", name, *target)) + with_token)
         elif trace.count(name):
             trace.order(request, " ".join(("a client's", name, *target)) + with_token, end)
 
     call.host.check()
-    request_handler = CallHandler(call.host, call.role, on_order, protocol)
+    request_handler = CallHandler(call.host, call.role, audit, protocol)
     task = cast("asyncio.Task[Any]", asyncio.current_task())
     loop = asyncio.get_running_loop()
     sender = start_task(loop, _send_frames(ws, request_handler), name="client writer")
