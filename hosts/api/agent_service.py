@@ -277,13 +277,21 @@ class AgentService:
                 why = self._directory.why_unplaced(name)
                 raise Timeout(f"{text}: {why}" if why else text, outcome="unknown")
 
+    def _begin_write(self, change: WriteKeywords) -> str | None:
+        """Give all attempts of a write one request ID, in `change`, and return it.
+
+        Raises `UsageError` on another event loop.
+        """
+        self.group.own_loop.check()
+        request = self.group.once.name(change.get("request_id"), change.get("retry"))
+        change["request_id"] = request
+        return request
+
     async def stop(
         self, name: str, reason: str, life: int = 0, /, **change: Unpack[WriteKeywords]
     ) -> bool:
         """Raises `NotFound` if `life` is given and the agent has another."""
-        self.group.own_loop.check()
-        request = self.group.once.name(change.get("request_id"), change.get("retry"))
-        change["request_id"] = request
+        request = self._begin_write(change)
 
         async def attempt(left_s: float) -> bool:
             until = self._now() + left_s
@@ -310,10 +318,8 @@ class AgentService:
         return await self.group.once.again(attempt, **change)
 
     async def stop_matching(self, text: str, reason: str, **change: Unpack[WriteKeywords]) -> int:
-        self.group.own_loop.check()
-        once = self.group.once
-        request = change["request_id"] = once.name(change.get("request_id"), change.get("retry"))
-        return await once.again(partial(self._stop_matching, text, reason, request), **change)
+        attempt = partial(self._stop_matching, text, reason, self._begin_write(change))
+        return await self.group.once.again(attempt, **change)
 
     async def _stop_matching(
         self, text: str, reason: str, request: str | None, left_s: float
@@ -335,7 +341,7 @@ class AgentService:
         return stopped
 
     async def restart(self, name: str, **change: Unpack[WriteKeywords]) -> bool:
-        self.group.own_loop.check()
+        self._begin_write(change)
 
         async def attempt(left_s: float) -> bool:
             until = self._now() + left_s
@@ -354,17 +360,16 @@ class AgentService:
     async def move(
         self, name: str, to: str, strategy: str | None, **change: Unpack[WriteKeywords]
     ) -> Location:
-        self.group.own_loop.check()
+        self._begin_write(change)
         return await self.group.once.again(
             partial(self._migration.move, name, to, strategy), **change
         )
 
     async def update_meta(self, name: str, meta: Any, **change: Unpack[WriteKeywords]) -> None:
-        self.group.own_loop.check()
-        data, once = encode_meta(meta), self.group.once
-        request = change["request_id"] = once.name(change.get("request_id"), change.get("retry"))
+        data = encode_meta(meta)
+        request = self._begin_write(change)
         record = None if request is None else (f"agent\0{name}\0meta", request, [meta])
-        await once.again(
+        await self.group.once.again(
             lambda left_s: self._bindings.update(name, meta=data, timeout=left_s, once=record),
             **change,
         )
