@@ -7,6 +7,7 @@ allow stale reads. Values are opaque bytes here.
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import islice
 from typing import Any, NamedTuple, NoReturn
 
 from quorate.consistency.store.catalog import Catalog
@@ -176,20 +177,11 @@ class StrongPlane:
 
     def keys(self, store: str, prefix: str, after: str, limit: int) -> list[str]:
         """List the existing keys that start with `prefix` and sort after `after`, in order."""
-        found: list[str] = []
-        start = after + "\0" if after else prefix
-        ns = STORE_PREFIX + store
-        while len(found) < limit:
-            page = self._group.machine.kv_range(start=max(start, prefix), ns=ns, limit=256)
-            for row in page:
-                if not row.key.startswith(prefix):
-                    return found
-                if len(found) < limit and read_stamped(row.value)[1] is not None:
-                    found.append(row.key)
-            if len(page) < 256:
-                return found
-            start = page[-1].key + "\0"
-        return found
+        start = after + "\0" if after else ""
+        rows = self._group.machine.kv_rows(prefix, STORE_PREFIX + store, start=start, step=256)
+        return list(
+            islice((row.key for row in rows if read_stamped(row.value)[1] is not None), limit)
+        )
 
     # --- writing ----------------------------------------------------------------------------------
 
