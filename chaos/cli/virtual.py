@@ -13,7 +13,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, suppress
-from dataclasses import asdict, replace
+from dataclasses import replace
 from itertools import chain, count, islice
 from typing import Any
 
@@ -80,7 +80,7 @@ def _numbers(text: str | None) -> tuple[int, ...] | None:
 def _one(task: BatchOptions, args: argparse.Namespace) -> int:
     report = task.run(task.options(args.seed), print if args.transcript else None)
     if args.json:
-        print(json.dumps(asdict(report)))
+        print(report.to_json())
     else:
         _print_report(task, report, with_trace=not args.transcript)
     return _code(task, [report])
@@ -196,7 +196,7 @@ class _Progress:
         report = done.report
         self._verdicts[report.verdict] += 1
         self._counts.update(report.counts)
-        self._faults.update(report.troubles)
+        self._faults.update(report.faults)
         self.reached.update(report.coverage)
         self._virtual_s += report.virtual_s
         self._processor_s += done.processor_s
@@ -280,7 +280,7 @@ def _explain(task: BatchOptions, report: Report) -> None:
 
 def _print_report(task: BatchOptions, report: Report, *, with_trace: bool = True) -> None:
     if with_trace:
-        for line in report.story:
+        for line in report.trace:
             print("   ", line)
     if report.configuration:
         print("configuration:", report.configuration)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from typing import Literal
 
 from quorate.chaos.patches import changed
@@ -52,13 +53,18 @@ class Report:
     events: int
     heal_s: float
     counts: dict[str, int] = field(default_factory=dict)
-    troubles: dict[str, int] = field(default_factory=dict)
+    faults: dict[str, int] = field(default_factory=dict)
     """The number of injected faults of each kind."""
-    story: list[str] = field(default_factory=list)
+    trace: list[str] = field(default_factory=list)
     """The last notable lines of the transcript. Empty if the run held."""
     configuration: str = ""
     coverage: dict[str, int] = field(default_factory=dict)
     """How often each rare situation was reached."""
+
+    def to_json(self) -> str:
+        """Return the output of `--json`, which keeps the released names of two fields."""
+        released = {"faults": "troubles", "trace": "story"}
+        return json.dumps({released.get(name, name): value for name, value in asdict(self).items()})
 
 
 class Run:
@@ -211,8 +217,8 @@ class Run:
             events=world.queue.count,
             heal_s=self.heal_s,
             counts=counts,
-            troubles=dict(sorted(self.nemesis.counts.items())),
-            story=[] if verdict == "held" else world.transcript.last(),
+            faults=dict(sorted(self.nemesis.counts.items())),
+            trace=[] if verdict == "held" else world.transcript.last(),
             configuration=self.options.configuration,
             coverage=dict(sorted(world.coverage.items())),
         )

@@ -7,11 +7,9 @@
 from __future__ import annotations
 
 import argparse
-import json
 import os
 import sys
 from collections.abc import Sequence
-from dataclasses import asdict
 
 from quorate.chaos.virtual.control.run import SECONDS, run_control
 
@@ -27,7 +25,7 @@ def main(arguments: Sequence[str]) -> int:
     for seed in range(first, first + count):
         report = run_control(seed, options.seconds, print if options.transcript else None)
         if options.json:
-            print(json.dumps(asdict(report)))
+            print(report.to_json())
         else:
             print(f"seed {seed}: {report.verdict}; {report.counts['answered']} writes answered")
         if report.verdict != "broken":

@@ -176,6 +176,6 @@ def _evaluate(seed: int, world: ControlWorld, history: History, nemesis: Nemesis
         events=world.queue.count,
         heal_s=0.0,
         counts={"calls": len(history.ops), "answered": len(acked)},
-        troubles=dict(sorted(nemesis.counts.items())),
-        story=world.transcript.last() if lost else [],
+        faults=dict(sorted(nemesis.counts.items())),
+        trace=world.transcript.last() if lost else [],
     )

@@ -179,7 +179,7 @@ def test_whatever_happens_at_a_step_of_a_move_nothing_is_lost_or_doubled(
     strategy = STRATEGIES[(STEPS.index(step) + INJECTIONS.index(affected)) % len(STRATEGIES)]
     for seed in range(SEEDS):
         report = run_move(step, affected, strategy, seed)
-        assert report.verdict == "held", (seed, report.findings, report.story[-30:])
+        assert report.verdict == "held", (seed, report.findings, report.trace[-30:])
         assert report.counts["answered"] > 20
 
 

@@ -32,7 +32,7 @@ FINDINGS = {
 def test_work_ends_and_durations_hold(hosts, faults):
     report = BatchOptions((ATTEMPTS,)).run(draw_options(1, seconds=4, hosts=hosts, faults=faults))
     assert report.verdict == "held", report.findings
-    assert report.troubles.keys() == set(faults)
+    assert report.faults.keys() == set(faults)
     assert report.counts["dead_letters"] and report.counts["durations_ended"] == 7
 
 

@@ -40,7 +40,7 @@ def short_settling(monkeypatch):
 def test_every_workload_holds_under_kills(name):
     report = report_of(name, 1.0 if name == "limits" else 4.0)  # a limit must be half used
     assert (report.verdict, report.findings) == ("held", [])
-    assert report.troubles["kill"] > 0
+    assert report.faults["kill"] > 0
 
 
 @pytest.mark.parametrize("name", ["messages", "runs"])
