@@ -212,7 +212,7 @@ class Queue(Generic[V]):
             Unavailable: The cluster did not answer in time. `outcome` says whether the change may
                 have happened.
         """
-        data = self._encoded(value)
+        data = self._encoded(value, self._job_label)
         delay = delay and zero_if_passed(delay)
         options = PutOptions(priority, delay, tracing.capture(), key, expires, self._rules or None)
         if (turn := committing_turn(delivery, self._jobs)) is not None:
@@ -323,7 +323,10 @@ class Queue(Generic[V]):
             raise UsageError("put_many() takes a list of values; use put() for a single value")
         delay = zero_if_passed(delay)
         options = PutOptions(priority, delay, tracing.capture(), key, expires, self._rules or None)
-        data = [self._encoded(value) for value in values]
+        data = [
+            self._encoded(value, f"values[{at}] for queue {self.name!r}")
+            for at, value in enumerate(values)
+        ]
         by_suffix = {f":{at}": encoded for at, encoded in enumerate(data)}
         if (turn := committing_turn(delivery, self._jobs)) is not None:
             return await self._put_with(turn, by_suffix, options, delivery, change)
@@ -414,10 +417,10 @@ class Queue(Generic[V]):
         jobs.update(zip(new, added, strict=True))
         return [jobs[suffix] for suffix in values]
 
-    def _encoded(self, value: V) -> bytes:
-        data = encoded(value, self._job_label)
+    def _encoded(self, value: V, what: str) -> bytes:
+        data = encoded(value, what)
         if self._ref.type is not object:
-            typed.check(value, self._ref.type, self._job_label)
+            typed.check(value, self._ref.type, what)
         return data
 
     def _id(self, request_id: str | None) -> str:

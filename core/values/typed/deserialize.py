@@ -29,7 +29,9 @@ class Mismatch(ValueError):
     """A plain value does not fit the annotation."""
 
     def __init__(self, reason: str, path: str = "") -> None:
-        super().__init__(f"{reason} - at `${path}`" if path else reason)
+        # Pydantic's report has many lines. After them, the path would be overlooked or cut off.
+        headline, newline, details = reason.partition("\n")
+        super().__init__(f"{headline} - at `${path}`{newline}{details}" if path else reason)
         self.reason, self.path = reason, path
 
     def under(self, step: str) -> Mismatch:

@@ -211,3 +211,10 @@ async def test_an_idle_leader_does_not_look_for_jobs_until_there_is_one(cluster,
     queue = cluster.hosts["a"].queue("q")
     await queue.put("later", delay=2)
     assert (await asyncio.wait_for(anext(queue.take()), 3)).value == "later"
+
+
+@on_three_hosts
+async def test_put_many_names_the_index_of_a_wrong_value(cluster, _):
+    queue = cluster.hosts["a"].queue("numbers", type=int)
+    with pytest.raises(quorate.WrongType, match=r"values\[2\] for queue 'numbers' is not a valid"):
+        await queue.put_many([1, 2, "three"])

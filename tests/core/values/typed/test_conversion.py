@@ -122,3 +122,11 @@ def test_a_type_without_a_plain_form_is_refused():
     for value in (Odd(), [{1: Odd()}], around, Order(1, more=Odd())):
         with pytest.raises(UsageError):
             codec.encode_value(value)
+
+
+@pytest.mark.parametrize("wanted", [list[Card], list[Card] | list[int]])
+def test_a_mismatch_names_the_index_before_the_report_of_pydantic(wanted):
+    cards = [{"name": "x"}, {"name": [], "number": "many"}]
+    with pytest.raises(WrongType) as caught:
+        typed.read(cards, wanted, "it")
+    assert "`$[1]`" in str(caught.value).splitlines()[0]
