@@ -283,7 +283,8 @@ class StartRun(MethodCall):
 async def start(call: Call, request: StartRun) -> Id:
     """Start a run.
 
-    The method must be durable. If the agent does not exist, the run has a `warning`, and fails
+    The method must be durable. An argument that does not fit its model returns 400 if this host
+    knows the agent's class. If the agent does not exist, the run has a `warning`, and fails
     unless the agent starts within 30 s. The `Idempotency-Key` becomes the run ID. Reusing it with
     other arguments returns 422 for an hour, and then 400.
     """

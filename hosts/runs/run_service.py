@@ -22,6 +22,7 @@ from quorate.hosts.agents.messaging.invocation import StartChild
 from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo
 from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.agents.model.message import MIN_VERSION
+from quorate.hosts.agents.model.signatures import PASS_THROUGH
 from quorate.hosts.runs import retention
 from quorate.hosts.runs.call_scopes import current_scope
 from quorate.hosts.runs.concurrency_keys import (
@@ -29,6 +30,7 @@ from quorate.hosts.runs.concurrency_keys import (
     check_not_limited,
 )
 from quorate.hosts.runs.listing import Listing, Query
+from quorate.hosts.runs.rows import stored_run
 from quorate.hosts.runs.run import Run
 from quorate.hosts.runs.run_handle_service import RunHandleService
 from quorate.hosts.runs.schedule_times import ScheduleRow
@@ -113,6 +115,8 @@ class RunService:
 
         async def attempt(left_s: float) -> None:
             left_s = await self._prepare(call, left_s, is_timed=bool(delay_s or key), key=key)
+            if stored_run(self._group.machine, id_) is None:  # older code may have accepted it
+                self._check_arguments(call)
             await self._here.begin(
                 *call[:4],
                 id_,
@@ -145,6 +149,17 @@ class RunService:
             await self._group.read_point("linearizable", max(0.0, until - now()))
         return max(0.0, until - now())
 
+    def _check_arguments(self, call: RunCall) -> None:
+        """Raise `UsageError` as a typed proxy does, if this host knows the agent's class.
+
+        Otherwise the run would be accepted, and fail when nobody may be waiting for it.
+        """
+        is_checked = call.known.signature not in (None, PASS_THROUGH)
+        if is_checked or call.options.get(MIN_VERSION):  # this host's code may be older
+            return
+        if (method := self._here.method_of(call.agent, call.method)) and method.signature:
+            method.signature.check(call.args, call.kwargs)
+
     async def schedule(
         self, call: RunCall, name: str, when: tuple[float | str, str, bool], change: WriteKeywords
     ) -> None:
@@ -162,6 +177,7 @@ class RunService:
 
         async def attempt(left_s: float) -> None:
             left_s = await self._prepare(call, left_s, is_timed=True)
+            self._check_arguments(call)
             await self._schedules.set(name, self._schedules.planned(row), left_s)
 
         await self._group.once.again(attempt, **change)
