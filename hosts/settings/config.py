@@ -313,18 +313,18 @@ def check_host_id(host_id: str) -> str:
     return host_id
 
 
-def make_settings(values: Mapping[str, Any], *, where: str = "settings") -> Settings:
+def make_settings(values: Mapping[str, Any]) -> Settings:
     """Build `Settings` from plain values. Raises `ConfigError` for unknown keys and wrong types."""
     hints = typing.get_type_hints(Settings)
     known: dict[str, Any] = {}
     for key, value in values.items():
         if key not in hints:
-            raise ConfigError(f"{where}: unknown setting {key!r}{suggestion(key, hints)}")
-        known[key] = _checked(f"{where}: {key}", value, hints[key])
+            raise ConfigError(f"settings: unknown setting {key!r}{suggestion(key, hints)}")
+        known[key] = _checked(f"settings: {key}", value, hints[key])
         if key not in (*SHARED, "labels"):  # `Host` checks the former, and a label is any text.
             entries = known[key].values() if isinstance(known[key], dict) else [known[key]]
             for text in (one for one in entries if isinstance(one, str)):
-                check_placeholder(text, f"{where}: {key}")
+                check_placeholder(text, f"settings: {key}")
     return Settings(**known)
 
 
