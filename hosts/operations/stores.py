@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
-from quorate.core.errors import NotFound, UsageError
+from quorate.core.errors import NotCommitted, NotFound, UsageError
 from quorate.hosts.operations.call import Call
 from quorate.hosts.operations.fields import (
     BODY,
@@ -88,6 +88,10 @@ def _existing(host: Host, name: str, consistency: str | None = None) -> handles.
     stores = host.runtime.stores
     catalog = stores.parts.plane.catalog if stores.is_open else None
     if catalog is None or catalog.storage_name(name) not in stores.replica.stores():
+        from quorate.hosts.node.health.readiness import not_ready_reason
+
+        if reason := not_ready_reason(host.status()):  # the store may be in entries that it lacks
+            raise NotCommitted(f"this host cannot tell yet whether store {name!r} exists: {reason}")
         raise NotFound(
             f"no store {name!r} is known here; create it in a program with host.store({name!r})"
         )
