@@ -71,11 +71,11 @@ class AuditLog:
         self.http.addHandler(_ServerLogHandler(self.not_understood))
 
     def count(self, operation: str) -> bool:
-        """Count a write request, and return whether to pass it to `order`."""
+        """Count a write request, and return whether to pass it to `log_write`."""
         self._changes += 1
         return self._logs_data or not _is_data_write(operation)
 
-    def order(self, request: web.Request, who: str, end: object) -> None:
+    def log_write(self, request: web.Request, who: str, end: object) -> None:
         """Log a write request. `who` describes the token, and `end` the result."""
         audit_log.info("%s from %s, %s: %s", _what(request), address_of(request), who, end)
 

@@ -107,7 +107,7 @@ def guard(app: web.Application, tokens: Tokens, operations: Mapping[str, Operati
                 who = "without a token" if tokens.is_open else f"with {request[TOKEN]}"
                 if len(tokens.accepted) == 1 and not request[TOKEN].name:
                     who = "with the token"
-                trace.order(request, who, end)
+                trace.log_write(request, who, end)
 
     async def answer(
         request: web.Request, handler: Handler, operation: Operation | None

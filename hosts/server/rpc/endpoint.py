@@ -74,7 +74,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
         if end == Forbidden.__name__:
             trace.refused(request, " ".join(("a client's", name, *target)) + with_token)
         elif trace.count(name):
-            trace.order(request, " ".join(("a client's", name, *target)) + with_token, end)
+            trace.log_write(request, " ".join(("a client's", name, *target)) + with_token, end)
 
     call.host.check()
     request_handler = CallHandler(call.host, call.role, audit, protocol)
