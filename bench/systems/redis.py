@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import shutil
 import subprocess
+from importlib.util import find_spec
 from typing import Any, ClassVar
 
 from quorate.bench.load.closed_loop import Load
@@ -35,6 +36,8 @@ class Redis(System):
     def check(cls) -> None:
         if shutil.which("redis-server") is None:
             raise Missing("redis-server is not on PATH: apt-get install redis-server")
+        if find_spec("hiredis") is None:
+            raise Missing("hiredis is not installed: pip install 'quorate-cluster[bench]'")
 
     @classmethod
     def configuration(cls) -> dict[str, Any]:
@@ -47,7 +50,7 @@ class Redis(System):
             "hosts": "three processes on 127.0.0.1, one primary and two replicas",
             "settings": " ".join(f"{key} {value or 'off'}" for key, value in SETTINGS.items()),
             "writes": cls.durable,
-            "load": "from outside: one Python process, a RESP client of ours on asyncio, at most "
+            "load": "from outside: one Python process, hiredis on asyncio, at most "
             "8 connections with many commands in flight each, all to the primary",
         }
 

@@ -10,7 +10,7 @@ import pytest
 
 from quorate.bench.peers import redis_load
 from quorate.bench.peers.redis_load import WaitWrites
-from quorate.bench.peers.resp import Connection, Decoder, RespError, connect, encoded
+from quorate.bench.peers.resp import Connection, RespError, connect
 
 pytestmark = [pytest.mark.processes, pytest.mark.runner(run=asyncio.run)]
 
@@ -80,42 +80,12 @@ async def connected(fake: FakeRedis) -> AsyncGenerator[Connection]:
             connection.close()
 
 
-def test_arrays_in_arrays_are_one_answer_however_they_come() -> None:
-    decoder, data = Decoder(), b"*3\r\n*1\r\n$1\r\na\r\n*0\r\n*1\r\n:2\r\n*-1\r\n"
-    found = [one for byte in data for one in decoder.feed(bytes([byte]))]
-    assert found == [[[b"a"], [], [2]], None]
-
-
-def test_a_command_is_an_array_of_bulk_strings() -> None:
-    assert encoded(b"SET", b"k", b"\r\n") == b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2\r\n\r\n\r\n"
-
-
-def test_answers_come_whole_however_the_bytes_are_cut() -> None:
-    wire = b"+OK\r\n:-3\r\n$5\r\na\r\nbc\r\n$-1\r\n$0\r\n\r\n-ERR no\r\n"
-    for step in range(1, len(wire)):
-        decoder = Decoder()
-        found = [
-            answer
-            for start in range(0, len(wire), step)
-            for answer in decoder.feed(wire[start : start + step])
-        ]
-        assert found[:5] == ["OK", -3, b"a\r\nbc", None, b""]
-        assert isinstance(found[5], RespError)
-        assert len(found) == 6
-
-
-@pytest.mark.parametrize("wire", [b"HTTP/1.1 400\r\n", b"$x\r\n", b":one\r\n", b"\r\n"])
-def test_bytes_that_are_no_answer_are_refused(wire: bytes) -> None:
-    with pytest.raises(RespError):
-        Decoder().feed(wire)
-
-
 async def test_answers_find_their_commands_and_a_refusal_breaks_nothing_else() -> None:
     async with connected(FakeRedis()) as connection:
         written = connection.send(b"SET", b"k", b"v")
         refused = connection.send(b"FLUSH")
         read, absent = connection.send(b"GET", b"k"), connection.send(b"GET", b"x")
-        assert await written == "OK"
+        assert await written == b"OK"
         with pytest.raises(RespError, match="unknown command"):
             await refused
         assert (await read, await absent) == (b"v", None)
@@ -126,7 +96,7 @@ async def test_a_broken_connection_ends_everything_that_waits_and_comes_after() 
         waiting = [connection.send(b"NONSENSE"), connection.send(b"GET", b"k")]
         found = await asyncio.gather(*waiting, return_exceptions=True)
         assert [type(error) for error in found] == [ConnectionError, ConnectionError]
-        with pytest.raises(ConnectionError, match="not an answer"):
+        with pytest.raises(ConnectionError, match="Protocol error"):
             await connection.send(b"GET", b"k")
 
 
@@ -152,7 +122,7 @@ def test_a_synced_write_needs_a_replica_and_not_only_the_primary() -> None:
         async with connected(FakeRedis(replicas)) as connection:
             return await WaitWrites(connection, 1, synced=True).send(b"SET", b"k", b"v")
 
-    assert asyncio.run(write(1)) == "OK"
+    assert asyncio.run(write(1)) == b"OK"
     with pytest.raises(RespError, match="0 of 1 replicas"):
         asyncio.run(write(0))
 
