@@ -17,6 +17,7 @@ import asyncio
 from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import batched
 from typing import Any, Final
 from weakref import WeakValueDictionary
 
@@ -253,9 +254,8 @@ class NameKeeper:
         }
 
     async def _check_all(self, names: list[str]) -> None:
-        for start in range(0, len(names), CHECKED_NAMES_MAX):
-            checks = map(self._check, names[start : start + CHECKED_NAMES_MAX])
-            for error in await asyncio.gather(*checks, return_exceptions=True):
+        for batch in batched(names, CHECKED_NAMES_MAX, strict=False):
+            for error in await asyncio.gather(*map(self._check, batch), return_exceptions=True):
                 if error is not None:
                     raise error
 

@@ -66,3 +66,9 @@ class SystemClock:
 def fresh_random() -> random.Random:
     """Return a random generator seeded by the operating system, for real hosts."""
     return random.Random(int.from_bytes(os.urandom(16), "big"))
+
+
+def countdown(clock: Clock, seconds: float) -> Callable[[], float]:
+    """Return a function that gives what is left of `seconds` from now, and at least 0."""
+    until = clock.monotonic() + seconds
+    return lambda: max(0.0, until - clock.monotonic())

@@ -79,7 +79,7 @@ class RemoteTransport:
 
     async def read_time_ms(self, timeout: float | None) -> int:
         """Return the cluster time."""
-        return await self.link.read("group.time", self.seconds(timeout))
+        return await self.ask("group.time", timeout)
 
     async def ttl_start_ms(self, timeout: float | None) -> int:
         """Return 0, which the host replaces by its time."""

@@ -64,7 +64,7 @@ class Writes:
 
     async def _send(self, left_s: float, command: Command, size: int, uploads: list[bytes]) -> Any:
         self._group.check_running()
-        command = with_uploads(uploads, command) if uploads else command
+        command = with_uploads(uploads, command)
         size += REFERENCE_BYTES * len(uploads)
         return (await self._group.propose(command, size, left_s))[2]
 

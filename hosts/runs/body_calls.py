@@ -16,7 +16,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from itertools import starmap
+from itertools import batched, starmap
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import UsageError
@@ -177,8 +177,7 @@ class BodyCalls(IdempotentAttempt):
             return
 
         async def keep() -> bool:
-            for start in range(0, len(reads), WRITES_AT_ONCE):
-                page = reads[start : start + WRITES_AT_ONCE]
+            for page in batched(reads, WRITES_AT_ONCE, strict=False):
                 await asyncio.gather(*starmap(children.journal.keep_step, page))
             return True
 

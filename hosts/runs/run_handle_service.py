@@ -19,6 +19,7 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.write_batch import OPEN_RUNS
+from quorate.core.system.clock import countdown
 from quorate.core.values import codec
 from quorate.hosts.runs import description
 from quorate.hosts.runs.call_scopes import (
@@ -186,18 +187,17 @@ class RunHandleService:
 
     async def _send_checked(self, name: str, data: bytes, id_: str, change: WriteKeywords) -> None:
         """Send under the caller's own ID, unless that belongs to another message."""
-        group, now = self._group, self._group.clock.monotonic
-        until = now() + group.seconds(change.get("timeout"))
+        group = self._group
+        left = countdown(group.clock, group.seconds(change.get("timeout")))
 
         async def bind(left_s: float) -> None:
             await group.read_point("linearizable", left_s)
             scope = f"send\0{self.id}\0{self._find()[1].at_ms}"
             intent = [name, codec.canonical(codec.loads(data)[1])]
-            nothing, left_s = commands.txn((), ()), max(0.0, until - now())
-            await group.once.propose(scope, nothing, 0, left_s, id_, intent=intent)
+            await group.once.propose(scope, commands.txn((), ()), 0, left(), id_, intent=intent)
 
         await group.once.again(bind, **change)
-        await self._send(name, data, {**change, "timeout": max(0.0, until - now())})
+        await self._send(name, data, {**change, "timeout": left()})
 
     async def _send(self, name: str, data: bytes, change: WriteKeywords, key: str = "") -> None:
         group = self._group

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from datetime import UTC, datetime
-from itertools import chain, count
+from itertools import batched, chain, count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core.errors import NotFound, Refused, Timeout, UsageError
@@ -271,9 +271,8 @@ class Schedules(LeaderTask):
             if not is_done and name in misplanned:
                 self._reviewed_offset_ms = None
 
-        names = due + misplanned
-        for at in range(0, len(names), SLICE_STARTS):
-            await asyncio.gather(*map(start, names[at : at + SLICE_STARTS]))
+        for names in batched(due + misplanned, SLICE_STARTS, strict=False):
+            await asyncio.gather(*map(start, names))
 
     async def _start(self, name: str) -> bool:
         """Correct its time, and start a run if it is due. False: the row changed meanwhile."""

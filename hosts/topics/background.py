@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
+from itertools import batched
 from typing import Any, Final
 
 from quorate.core.errors import Stopped, Unavailable
@@ -163,9 +164,8 @@ class BackgroundWork:
 
     async def write_all(self, writes: Sequence[Command], together: int = 1) -> None:
         """Write in as many transactions as needed. Each run of `together` writes stays in one."""
-        step = TXN_OPS_MAX // together * together
-        for at in range(0, len(writes), step):
-            await self.write([], writes[at : at + step])
+        for batch in batched(writes, TXN_OPS_MAX // together * together, strict=False):
+            await self.write([], batch)
 
     async def advance(
         self, key: str, mark: Any, steps: Iterable[Step], compares: Sequence[Command] = ()

@@ -14,7 +14,7 @@ from __future__ import annotations
 import threading
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from itertools import count
+from itertools import batched, count
 from typing import Any, Final, TypedDict
 
 from langgraph.checkpoint.base import Checkpoint
@@ -315,8 +315,8 @@ class Checkpoints:
         """Read those of a thread's chunks that exist."""
         keys = [chunk_key(prefix, name) for name in dict.fromkeys(names)]
         found: dict[str, bytes] = {}
-        for at in range(0, len(keys), CHUNKS_PER_READ):
-            found |= await self.keys.call("get_many", keys[at : at + CHUNKS_PER_READ])
+        for batch in batched(keys, CHUNKS_PER_READ, strict=False):
+            found |= await self.keys.call("get_many", batch)
         return found
 
     async def values(

@@ -26,6 +26,7 @@ from collections.abc import (
     Mapping,
 )
 from dataclasses import dataclass
+from itertools import batched
 from typing import Any, Final
 
 from quorate.core.calls.retry import backoff_s
@@ -329,8 +330,8 @@ class FailoverPlacer(TaskOwner):
         await self._place_all(names)
 
     async def _place_all(self, names: list[str]) -> None:
-        for at in range(0, len(names), BATCH_AGENTS):
-            await self._place(self._orphans(names[at : at + BATCH_AGENTS]))
+        for batch in batched(names, BATCH_AGENTS, strict=False):
+            await self._place(self._orphans(batch))
 
     def _is_dormant(self, record: AgentRecord) -> bool:
         """Return whether only a new message can give an agent anything to do."""

@@ -14,6 +14,7 @@ import heapq
 from collections.abc import Callable, Collection
 from functools import lru_cache
 from hashlib import blake2b
+from itertools import batched
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from quorate.consistency.store.rpc import RELEASE
@@ -125,8 +126,7 @@ class _DeleteResults(NamedTuple):
     group: Group
 
     def __call__(self, results: list[tuple[_Sizes, str]]) -> None:
-        for start in range(0, len(results), PAGE_ROWS):
-            page = results[start : start + PAGE_ROWS]
+        for page in batched(results, PAGE_ROWS, strict=False):
             deletes = [commands.delete(key, NAMESPACE) for _, key in page]
             self.group.once.submit_deletion(commands.txn([], deletes), 64 * len(page))
             for sizes, key in page:
