@@ -10,6 +10,7 @@ cancelled when the lease is lost, and its writes are fenced (`core/system/fence.
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import ContextVar
@@ -43,6 +44,8 @@ WAIT_S = 60.0
 RELEASE_WAIT_S = 2.0
 """How long the end of a block waits for the release, which then continues in the background."""
 HOLDER_BYTES_MAX = 128
+GRANTS_IN_FLIGHT_MAX = 500
+"""A lease ages from its request, so a burst of claims waits before it asks for its leases."""
 WHO_WAIT_S = 0.25
 """How long a rejected client waits to learn who holds the claim."""
 BACKOFF_FIRST_S = 0.01
@@ -96,12 +99,14 @@ class Claims:
         self.group = group
         self.leases = leases
         self.spare = SpareLeases(leases, group.scheduler)
+        self.granting = asyncio.Semaphore(GRANTS_IN_FLIGHT_MAX)
         self.held = 0
         self.acquired: dict[Claim, Lease] = {}
         """Claims taken with `acquire`, which no block will release."""
         self.by_lease: dict[int, set[Claim]] = {}
         """The claims that are held or awaited."""
-        self._leaving: dict[Release, tuple[str, str]] = {}
+        self._leaving = WeakValueDictionary[tuple[str, str], OrderedDict[Release, None]]()
+        """By kind and name. The callbacks of its tasks keep an entry alive."""
 
     def are_all_held(self, lease: int) -> bool:
         """Return whether a lease has claims, and none of them waits for its grant."""
@@ -113,17 +118,18 @@ class Claims:
         if not claims:
             self.by_lease.pop(lease, None)
 
-    def leave(self, kind: str, name: str, task: Release | None) -> None:
+    def leave(self, kind: str, name: str, task: Release) -> None:
         """Track the release of a possibly granted claim. `task` ends once it is gone."""
-        if task is not None:
-            self._leaving[task] = (kind, name)
-            task.add_done_callback(lambda _: self._leaving.pop(task, None))
+        leaving = self._leaving.setdefault((kind, name), OrderedDict())
+        leaving[task] = None
+        task.add_done_callback(leaving.pop)
 
     async def wait_left(self, kind: str, name: str) -> bool:
         """Wait for this lock's or election's pending releases. Return False if it had none."""
-        leaving = [task for task, claim in self._leaving.items() if claim == (kind, name)]
-        if leaving:
-            await asyncio.wait(leaving)
+        leaving = list(self._leaving.get((kind, name), ()))
+        for task in reversed(leaving):  # the newest usually ends last, so one wait is enough
+            if not task.done():
+                await asyncio.wait([task])
         return bool(leaving)
 
     async def stop(self) -> None:
@@ -265,12 +271,14 @@ class Claim:
                 await self._take(outcome)
         except BaseException as error:
             release = self._give_up()
-            self._claims.leave(self.kind, self.name, release)
-            if release is not None and outcome.may_be_applied and isinstance(error, Exception):
-                # The group can grant the claim until it has applied the release.
-                await asyncio.wait([release], timeout=WITHDRAW_WAIT_S)
-                has_ended = release.done() and not release.cancelled()
-                outcome.may_be_applied = not (has_ended and release.result())
+            # A refused claim blocks nobody. If it were tracked, all refused ones would ask again.
+            if release is not None and (outcome.may_be_applied or self._unanswered):
+                self._claims.leave(self.kind, self.name, release)
+                if outcome.may_be_applied and isinstance(error, Exception):
+                    # The group can grant the claim until it has applied the release.
+                    await asyncio.wait([release], timeout=WITHDRAW_WAIT_S)
+                    has_ended = release.done() and not release.cancelled()
+                    outcome.may_be_applied = not (has_ended and release.result())
             if self._is_immediate and isinstance(error, Held):
                 raise Timeout(f"{error}, and the timeout is 0") from None
             if isinstance(error, QuorateError) or not isinstance(error, TimeoutError):
@@ -286,10 +294,10 @@ class Claim:
         self._unanswered = 0
         if (ttl := self._ttl) is None:
             self._lease = await self._repeat(lambda left_s: leases.session(timeout=left_s))
-        elif may_reuse and (spare := self._claims.spare.take(ttl)):
-            self._lease = spare
         else:
-            self._lease = await self._repeat(lambda left_s: leases.grant(ttl, timeout=left_s))
+            async with self._claims.granting:
+                spare = may_reuse and self._claims.spare.take(ttl)
+                self._lease = spare or await self._repeat(lambda s: leases.grant(ttl, timeout=s))
         self._claims.by_lease.setdefault(self._lease.id, set()).add(self)
         while True:
             overflow = self._claims.overflow.get((self.kind, self.name))

@@ -8,8 +8,9 @@ response or the replicated expiry, whichever comes first.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from heapq import heapify, heappop, heappush
+from itertools import batched
 from typing import Any, Final, Unpack
 
 from quorate.core.calls.public_api import PublicApi
@@ -425,7 +426,9 @@ class Leases(PublicApi):
             found = self._held.get(lease)
             if found is not None:
                 held, hold = found
-                soon = now + TOGETHER_RATIO * hold.ttl_s / 3 if due else now
+                # An unanswered lease is always due soon, so each other lease would repeat them all.
+                may_join = due and hold.tried_at <= hold.confirmed_at
+                soon = now + TOGETHER_RATIO * hold.ttl_s / 3 if may_join else now
                 if at > soon:
                     break
                 if not hold.check(now):
@@ -445,11 +448,12 @@ class Leases(PublicApi):
         if leader is None:
             return
         due = [hold for hold in due if self._may_renew(hold.lease)]
-        for start in range(0, len(due), LEASES_PER_MESSAGE_MAX):
-            some = due[start : start + LEASES_PER_MESSAGE_MAX]
+        for some in batched(due, LEASES_PER_MESSAGE_MAX, strict=False):
             self._asking.spawn(self._renew_some(leader, some, now))
 
-    async def _renew_some(self, leader: str, holds: list[LeaseValidity], sent_at: float) -> None:
+    async def _renew_some(
+        self, leader: str, holds: Sequence[LeaseValidity], sent_at: float
+    ) -> None:
         """Send one keepalive. After a failure, the renewal loop retries at short intervals."""
         timeout_s = max(0.01, min(hold.valid_until for hold in holds) - sent_at)
         self._counts["keepalives"] += 1

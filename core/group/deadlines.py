@@ -2,23 +2,27 @@
 
 A timer for each call would cost more than the rest of the call. Deadlines are grouped into buckets
 of `GRANULARITY_S`, and a sweep runs once per bucket width while any call is waiting. A call ends at
-most two bucket widths after its deadline, and never before it.
+most two bucket widths after its deadline, and never before it. Only a burst takes longer, because
+it is spread over iterations of the event loop.
 """
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import Protocol
 
 from quorate.core.system.clock import NO_TIMER, Clock, Scheduler
 
 GRANULARITY_S = 0.02
+SWEEP_CALLS_MAX = 1000
+"""The calls that one sweep ends. Their callers all handle their errors in the next iteration."""
 
 
 class Expirable(Protocol):
     """An object with a deadline."""
 
     def on_deadline(self, now: float) -> None:
-        """Called once, within two bucket widths after the deadline, unless the item was removed."""
+        """Called once, soon after the deadline, unless the item was removed."""
         ...
 
 
@@ -76,13 +80,17 @@ class Deadlines:
         self._sweeps_total += 1
         now = self.clock.monotonic()
         tick_now = int(now * self._per_second)
+        due = (self._buckets[tick] for tick in sorted(self._buckets) if tick <= tick_now)
+        expired = list(
+            islice(((bucket, item) for bucket in due for item in bucket), SWEEP_CALLS_MAX)
+        )
+        if len(expired) == SWEEP_CALLS_MAX:
+            self._timer = self._scheduler.call_later(0, self._sweep)
         wanted = False
         for watcher in self._watchers:
             wanted = watcher.on_sweep(now) or wanted
-        for tick in sorted(tick for tick in self._buckets if tick <= tick_now):
-            bucket = self._buckets.pop(tick)
-            while bucket:  # a callback may remove other items
-                item = next(iter(bucket))
+        for bucket, item in expired:
+            if item in bucket:  # a callback may remove other items
                 del bucket[item]
                 self._expired_total += 1
                 item.on_deadline(now)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Any
 
 from quorate.chaos.virtual.time import EventQueue, Incarnation
@@ -47,3 +48,18 @@ def test_one_call_that_waits_long_keeps_no_buckets_of_others():
     assert deadlines.statistics()["buckets"] == 1
     queue.run_until(61.0)
     assert long.ended == 1
+
+
+def test_a_burst_expires_in_batches_without_delay():
+    queue = EventQueue()
+    life = Incarnation(queue, clock_rate=1.0, clock_offset_s=0.0)
+    deadlines, sweeps = Deadlines(life, life), Counter()
+
+    class CountedCall:
+        def on_deadline(self, now):
+            sweeps[deadlines.statistics()["sweeps_total"]] += 1
+
+    for _ in range(5500):
+        deadlines.add(0.5, CountedCall())
+    queue.run_until(0.55)
+    assert list(sweeps.values()) == [1000] * 5 + [500]
