@@ -13,7 +13,7 @@ from typing import Any, Literal, overload
 from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.calls.background_calls import call_context, resend, resends_refusals
 from quorate.core.calls.pagination import Page, Pages, check_limit
-from quorate.core.calls.retry import OutcomeTracker, Retry, retry_of
+from quorate.core.calls.retry import OutcomeTracker, Retry
 from quorate.core.coordination import shared_updates
 from quorate.core.coordination import txn as dsl
 from quorate.core.coordination.id_sequences import Numbers
@@ -31,7 +31,7 @@ from quorate.core.coordination.kv_results import (
 from quorate.core.coordination.lease_validity import Leased, lease_id
 from quorate.core.coordination.mirror import Followed, follow
 from quorate.core.coordination.read_modify_write import UpdateTarget, change, comparable, modified
-from quorate.core.coordination.ttl import check_ttl, start_ttls
+from quorate.core.coordination.ttl import check_ttl
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.group import large_values
 from quorate.core.group.fingerprints import (
@@ -39,18 +39,18 @@ from quorate.core.group.fingerprints import (
     intent_of,
     read_listing,
 )
-from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.namespaces import check_namespace, is_reserved
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.watch import Watch, first_revision, set_value_type
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands, ops, results
 from quorate.core.machine.commands import Command, Ttl
-from quorate.core.machine.large_values import MARK, REFERENCE_BYTES
+from quorate.core.machine.large_values import MARK
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.reads import check_key_count
 from quorate.core.machine.records import KvRecord
 from quorate.core.structures.tuples import maker
+from quorate.core.system.clock import countdown
 from quorate.core.system.fence import write_in_flight
 from quorate.core.telemetry.usage_warnings import check_untyped_read
 from quorate.core.values import codec, typed
@@ -67,8 +67,8 @@ RANGE_KEYS_MAX = 10_000
 _new_receipt = maker(Receipt)
 
 
-def _with_lease(command: Command, uploads: list[bytes], lease: int | Ttl) -> Command:
-    return commands.with_uploads(uploads, (*command[:4], lease, *command[5:]))
+def _expiry(ttl: float | None, lease: Leased | int) -> int | Ttl:
+    return lease_id(lease) if ttl is None else (check_ttl(ttl, lease_id(lease)), 0)
 
 
 def distinct(keys: Iterable[str]) -> list[str]:
@@ -157,26 +157,33 @@ class KV:
             Unavailable: The cluster did not confirm the write. See the error's `outcome`.
         """
         if call_context.get():
-            options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
-            return await resend(self.put, key, value, ttl=ttl, lease=lease, **options)
+            return await resend(
+                self.put,
+                key,
+                value,
+                ttl=ttl,
+                lease=lease,
+                timeout=timeout,
+                request_id=request_id,
+                retry=retry,
+            )
         check_text(key)
         encoded = comparable(codec.encode_value(value))
-        is_plain = request_id is None and retry is None and ttl is None
-        if is_plain and type(lease) is int and len(encoded) <= large_values.INLINE_BYTES_MAX:
+        size_bytes = len(encoded) + len(key)
+        is_plain = (
+            request_id is None and retry is None and ttl is None and not self._group.large.order
+        )
+        if is_plain and type(lease) is int and size_bytes <= large_values.INLINE_BYTES_MAX:
             if acting_instance.get():
                 self._check_writer()
             index, term, answer = await self._group.propose(
-                commands.put(key, encoded, lease, self._ns), len(encoded) + len(key), timeout
+                commands.put(key, encoded, lease, self._ns), size_bytes, timeout
             )
         else:
+            command = commands.put(key, encoded, _expiry(ttl, lease), self._ns)
             with write_in_flight():
                 index, term, answer = await self._write(
-                    key,
-                    lambda held: commands.put(key, encoded, held, self._ns),
-                    len(encoded),
-                    ttl=ttl,
-                    lease=lease,
-                    change=WriteKeywords(timeout=timeout, request_id=request_id, retry=retry),
+                    key, command, size_bytes, timeout, request_id, retry
                 )
         if answer[0] == results.FAILED:
             results.raise_for(answer, f"put {key!r}")
@@ -184,55 +191,36 @@ class KV:
 
     async def _write(
         self,
-        key: str,
-        command: Callable[[int | Ttl], Command],
+        key: str | None,
+        command: Command,
         size_bytes: int,
-        *,
-        ttl: float | None,
-        lease: Leased | int,
-        change: WriteKeywords,
+        timeout: float | None,
+        request_id: str | None,
+        retry: Retry | int | None,
+        shape: int | None = None,
     ) -> Applied:
-        """Propose `command(lease or TTL)`."""
-        expiry = lease_id(lease) if ttl is None else (check_ttl(ttl, lease_id(lease)), 0)
-        intent = change.get("request_id") and intent_of(command(expiry))
-        if size_bytes > large_values.INLINE_BYTES_MAX and self._needs_chunks(command(0)):
-            short, uploads, change["timeout"] = await self._prepare(command(0), change)
-            size_bytes = sum(len(field) for field in short if isinstance(field, bytes))
-            command = partial(_with_lease, short, uploads)
-        propose = self._proposer(key, intent, size_bytes)
-        if ttl is None:
-            return await propose(command(lease_id(lease)), **change)
-        started, change["timeout"] = await start_ttls(
-            self._group, command(expiry), change.get("timeout")
+        """Propose a write, after its uploads. `key` is None for a transaction."""
+        group = self._group
+        group.once.name(request_id, None)  # check it before anything is uploaded
+        intent = intent_of(command) if request_id and command[0] != ops.DELETE_PREFIX else None
+        command, size_bytes, timeout = await group.large.prepare(
+            self._ns, command, size_bytes, timeout, retry
         )
-        return await propose(started, **change)
-
-    def _needs_chunks(self, command: Command) -> bool:
-        """Return whether a command has a large value. quorate reads its own rows directly."""
-        return large_values.has_large(command) and not is_reserved(self._ns)
-
-    async def _prepare(
-        self, command: Command, change: WriteKeywords
-    ) -> tuple[Command, list[bytes], float]:
-        """Check the options of a write, and upload its large values."""
-        retry = retry_of(change.get("retry"))
-        self._group.once.name(change.get("request_id"), None)
-        return await self._group.large.prepare(command, change.get("timeout"), retry)
+        self._check_writer()
+        if commands.has_ttl(command):
+            commands.validate(command)  # an invalid lease looks like a TTL
+            left = countdown(group.clock, group.seconds(timeout))
+            command = commands.start_ttls(command, await group.ttl_start_ms(timeout))
+            timeout = left()
+        scope = f"txn\0{self._ns}" if key is None else f"kv\0{self._ns}\0{key}"
+        return await group.once.propose(
+            scope, command, size_bytes, timeout, request_id, retry, shape=shape, intent=intent
+        )
 
     def _check_writer(self) -> None:
         """Refuse a replaced agent, but not quorate's own work that has inherited its context."""
         if not is_reserved(self._ns):
             refuse_if_replaced()
-
-    def _proposer(
-        self, key: str, intent: object, value_bytes: int = 0
-    ) -> Callable[..., Awaitable[Applied]]:
-        """Return a function that proposes a command on a key, given its `WriteKeywords`."""
-        self._check_writer()
-        scope = f"kv\0{self._ns}\0{key}"
-        return partial(
-            self._group.once.propose, scope, size_bytes=len(key) + value_bytes, intent=intent
-        )
 
     @resends_refusals
     async def delete(
@@ -262,9 +250,10 @@ class KV:
         """
         check_text(key)
         command = commands.delete(key, self._ns, version=-1 if version is None else version)
-        options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
         with write_in_flight():
-            index, term, answer = await self._proposer(key, command)(command, **options)
+            index, term, answer = await self._write(
+                key, command, len(key), timeout, request_id, retry
+            )
         results.raise_for(answer, f"delete {key!r}")
         return Deleted(term, index, answer[0], int(answer[1] > 0))
 
@@ -296,13 +285,13 @@ class KV:
         """
         check_text(prefix, "a prefix")
         command = commands.delete_prefix(prefix, self._ns)
-        options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
         deleted = step = 0
         with write_in_flight(), OutcomeTracker() as outcome:
             while True:
                 step += 1
-                propose = self._proposer(f"{prefix}\0{step}", None)
-                index, term, answer = await propose(command, **options)
+                index, term, answer = await self._write(
+                    f"{prefix}\0{step}", command, len(prefix), timeout, request_id, retry
+                )
                 results.raise_for(answer, f"delete {prefix!r}*")
                 deleted += answer[1]
                 if not answer[2]:
@@ -363,21 +352,19 @@ class KV:
             else dsl.value(key) == expected
         )
         encoded = comparable(codec.encode_value(value))
-        index, term, answer = await self._write(
+        operand = comparable(compare.operand)
+        command = commands.compare_and_set(
             key,
-            lambda held: commands.compare_and_set(
-                key,
-                encoded,
-                target=compare.target,
-                operator=compare.operator,
-                operand=comparable(compare.operand),
-                lease=held,
-                ns=self._ns,
-            ),
-            len(encoded) + (len(compare.operand) if type(compare.operand) is bytes else 0),
-            ttl=ttl,
-            lease=lease,
-            change=WriteKeywords(timeout=timeout, request_id=request_id, retry=retry),
+            encoded,
+            target=compare.target,
+            operator=compare.operator,
+            operand=operand,
+            lease=_expiry(ttl, lease),
+            ns=self._ns,
+        )
+        size_bytes = len(key) + len(encoded) + (len(operand) if type(operand) is bytes else 0)
+        index, term, answer = await self._write(
+            key, command, size_bytes, timeout, request_id, retry
         )
         results.raise_for(answer, f"compare and set {key!r}")
         return Receipt(term, index, answer[0])
@@ -553,31 +540,13 @@ class KV:
         """
         command, then, otherwise = dsl.transaction(self._ns, parts)
         command = comparable(command)
-        intent = request_id and intent_of(command)
-        self._check_writer()
-        size_bytes, uploads, whole_timeout = dsl.size_bytes(command), None, timeout
-        if size_bytes > large_values.INLINE_BYTES_MAX and self._needs_chunks(command):
-            options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
-            command, uploads, timeout = await self._prepare(command, options)
-            size_bytes = dsl.size_bytes(command) + len(uploads) * REFERENCE_BYTES
-        if commands.has_ttl(command):
-            command, timeout = await start_ttls(self._group, command, timeout)
-        sent = commands.with_uploads(uploads, command) if uploads else command
-        is_plain = request_id is None and retry is None
-        shape = None if is_plain else dsl.shape(command)
-        index, term, answer = await self._group.once.propose(
-            f"txn\0{self._ns}",
-            sent,
-            size_bytes,
-            timeout,
-            request_id,
-            retry,
-            shape=shape,
-            intent=intent,
+        shape = None if request_id is None and retry is None else dsl.shape(command)
+        index, term, answer = await self._write(
+            None, command, dsl.size_bytes(command), timeout, request_id, retry, shape
         )
         results.raise_for(answer, "transaction")
         if has_large_results(answer):
-            answer = await load_results(self._group.large, answer, whole_timeout)
+            answer = await load_results(self._group.large, answer, timeout)
         return txn_result(Receipt(term, index, answer[0]), answer, then, otherwise)
 
     # --- reads -----------------------------------------------------------------------------------

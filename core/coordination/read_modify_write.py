@@ -18,7 +18,6 @@ from quorate.core.calls.retry import Retry
 from quorate.core.errors import NotCommitted, UsageError
 from quorate.core.group import large_values
 from quorate.core.group.idempotency import key_of
-from quorate.core.group.namespaces import is_reserved
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, ops, results
@@ -87,8 +86,16 @@ async def change(
     async def new_expiry() -> int | commands.Ttl:
         return ttl_ms and (ttl_ms, await group.ttl_start_ms(left()))
 
-    async def propose(command: commands.Command, value_bytes: int) -> Applied:
-        size_bytes = value_bytes + 2 * len(key) + 64
+    async def prepare(command: commands.Command, value_bytes: int) -> tuple[commands.Command, int]:
+        nonlocal until
+        began, size_bytes = group.clock.monotonic(), value_bytes + 2 * len(key) + 64
+        command, size_bytes, _ = await group.large.prepare(
+            ns, command, size_bytes, timeout and left(), retry
+        )
+        until += transfer_s(began)
+        return command, size_bytes
+
+    async def propose(command: commands.Command, size_bytes: int) -> Applied:
         return await once.propose(
             scope, command, size_bytes, left(), name, retry, shape=ops.TXN, intent=intent
         )
@@ -100,7 +107,8 @@ async def change(
         nonlocal until, level
         if by is not None and tries == 1:
             with suppress(UsageError):  # `by` may not be a small integer
-                return await propose(commands.increment(key, by, await new_expiry(), ns), 0)
+                command = commands.increment(key, by, await new_expiry(), ns)
+                return await propose(*await prepare(command, 0))
         row = stored = await once.again(read, timeout=left(), request_id=name, retry=retry)
         if row is not None and is_reference(row.value):
             began = group.clock.monotonic()
@@ -121,18 +129,12 @@ async def change(
                 return await attempt()
             written, lease = (0, 0) if row is None else (row.mod_revision, row.lease)
             lease = lease or await new_expiry()
-        uploads: list[bytes] = []
-        if large_values.is_large(encoded) and not is_reserved(ns):
-            commands.validate(commands.delete(key, ns))  # check the key before the upload
-            began = group.clock.monotonic()
-            encoded = await group.large.upload(encoded, timeout and left(), retry)
-            uploads, until = [encoded], until + transfer_s(began)
         # Not the version: a key that was deleted and created again repeats its versions.
         compare = commands.compare(key, "mod", "=", written, ns)
         then = [commands.put(key, encoded, lease, ns), commands.get(key, ns)]
-        command = commands.with_uploads(uploads, commands.txn([compare], then))
+        command, size_bytes = await prepare(commands.txn([compare], then), len(encoded))
         kept_lease = lease if isinstance(lease, int) else TTL_LEASE
-        return await add_writes(propose(command, len(encoded)), kept_lease)
+        return await add_writes(propose(command, size_bytes), kept_lease)
 
     once = group.once
     name = once.name(request_id, retry)

@@ -7,9 +7,6 @@ from __future__ import annotations
 
 from quorate.core.coordination.leases import TTL_MIN_S
 from quorate.core.errors import UsageError
-from quorate.core.group.transport import GroupTransport
-from quorate.core.machine import commands
-from quorate.core.machine.commands import Command
 from quorate.core.machine.limits import KEY_TTL_MS_MAX
 
 
@@ -23,12 +20,3 @@ def check_ttl(ttl: float, lease: int) -> int:
             f"{ttl!r:.60}"
         )
     return int(1000 * ttl)
-
-
-async def start_ttls(
-    transport: GroupTransport, command: Command, timeout: float | None
-) -> tuple[Command, float]:
-    """Return the command with its TTLs counting from now, and the seconds left of `timeout`."""
-    until = transport.clock.monotonic() + transport.seconds(timeout)
-    command = commands.start_ttls(command, await transport.ttl_start_ms(timeout))
-    return command, max(0.0, until - transport.clock.monotonic())

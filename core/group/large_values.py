@@ -1,17 +1,17 @@
 """Uploads and loads values of more than 1 MiB, on a member or a client.
 
 A value travels as ordinary commands of one chunk each. A process has only a few chunks in flight,
-so heartbeats and other writes pass between them. `core/machine/large_values.py` stores the chunks.
+so heartbeats and unrelated writes pass between them. `core/machine/large_values.py` has the chunks.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from hashlib import sha256
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from quorate.core.calls.retry import Backoff, Retry
 from quorate.core.errors import (
@@ -21,17 +21,20 @@ from quorate.core.errors import (
     Overloaded,
     SessionExpired,
     Stopped,
+    Timeout,
     Unavailable,
     Unreadable,
     UsageError,
 )
 from quorate.core.group.idempotency import IdempotentProposer, ProposalTransport
+from quorate.core.group.namespaces import is_reserved
 from quorate.core.machine import commands, limits, ops, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.large_values import chunk_keys, is_reference, reference_to, size_of
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import KvRecord
-from quorate.core.system.clock import Clock
+from quorate.core.system.clock import Clock, countdown
+from quorate.core.system.tasks import start_task
 from quorate.core.telemetry.error_logging import PersistentErrors
 from quorate.core.values import codec
 
@@ -45,7 +48,13 @@ READ_BYTES_MAX = 128 * 1024 * 1024
 AGAIN_S: Final = 0.05
 WATCH_AGAIN_S: Final = 0.5
 TOO_LATE: Final = "a large value was not uploaded before the deadline. Nothing was changed"
+ALL_KEYS: Final = "\0all"
+"""Stands for the keys of a write by prefix."""
+THIS_ITERATION: Final = "\0now"
+"""A key of every write that begins in the same iteration of the event loop as a large one."""
 
+OrderKey = tuple[object, str]
+"""A flow, such as a namespace or a queue, and a key in it."""
 Left = Callable[[], float]
 """Returns the seconds that the next request may take."""
 
@@ -71,16 +80,6 @@ class UploadTransport(ProposalTransport, Protocol):
 def is_large(encoded: object) -> bool:
     """Return whether an encoded value must be stored in chunks."""
     return isinstance(encoded, bytes) and len(encoded) > INLINE_BYTES_MAX
-
-
-def has_large(command: Sequence[Any]) -> bool:
-    """Return whether a put, a compare-and-set or a transaction has a large value or operand."""
-    if command[0] == ops.TXN:
-        compares, operations = command[1], (*command[2], *command[3])
-        return any(is_large(one[4]) for one in compares) or any(map(has_large, operations))
-    if command[0] == ops.COMPARE_AND_SET:
-        return is_large(command[3]) or is_large(command[7])
-    return command[0] == ops.PUT and is_large(command[3])
 
 
 def fitting(rows: Sequence[KvRecord]) -> Sequence[KvRecord]:
@@ -151,20 +150,85 @@ class LargeValueTransfer:
         self._in_flight = asyncio.Semaphore(CHUNKS_IN_FLIGHT)
         self._loading = asyncio.Semaphore(CHUNKS_IN_FLIGHT)
         """Without it, a burst of readers would all hold most of their values at once."""
+        self.order = dict[OrderKey, set[asyncio.Future[None]]]()
+        """By flow and key, the large writes after which its last write is submitted."""
 
     def countdown(self, timeout: float | None) -> Left:
         """Start the `timeout` of a call."""
-        transport, seconds = self._transport, self._transport.seconds(timeout)
-        if timeout is None:
-            return lambda: seconds
-        until = transport.clock.monotonic() + seconds
-        return lambda: max(0.0, until - transport.clock.monotonic())
+        seconds = self._transport.seconds(timeout)
+        return (lambda: seconds) if timeout is None else countdown(self._transport.clock, seconds)
 
     # --- writing ----------------------------------------------------------------------------------
 
-    async def store(self, encoded: bytes, timeout: float | None = None) -> bytes:
-        """Return a small value as it is, and the result of `upload` for a large one."""
-        return await self.upload(encoded, timeout) if is_large(encoded) else encoded
+    @asynccontextmanager
+    async def in_order(
+        self, flow: object, keys: Iterable[object], timeout: float | None, is_large: bool
+    ) -> AsyncGenerator[Left]:
+        """Keep the place of a write while the block uploads its values, if it has any.
+
+        The block ends once the earlier writes of these keys are submitted, and the caller must
+        then submit its own at once. The tasks of a `gather` share no identity, but begin in one
+        iteration of the event loop, so those of one `flow` keep their order whatever their keys.
+
+        Raises `Timeout`. Without a `timeout`, those of the earlier uploads limit the wait.
+        """
+        order, left, together = self.order, self.countdown(timeout), (flow, THIS_ITERATION)
+        loop = asyncio.get_running_loop()
+        names = [(flow, str(key)) for key in keys]  # the keys have not been validated yet
+        if (flow, ALL_KEYS) in names:
+            names += [name for name in order if name[0] == flow]
+        if is_large:
+            loop.call_soon(order.pop, together, None)
+        if is_large or together in order:
+            names.append(together)
+        earlier = [order[name] for name in (*names, (flow, ALL_KEYS)) if name in order]
+        # A small write waits only for large ones, and not for its predecessor, so any number of
+        # them leave in one iteration. asyncio wakes them in the order in which they began to wait.
+        ahead = {write for writes in earlier for write in writes if not write.done()}
+        submitted = loop.create_future()
+        if earlier and not ahead:  # the earlier writes are just being woken
+            ahead = earlier[0]
+        if place := ahead | {submitted} if is_large else set(ahead):
+            order.update(dict.fromkeys(names, place))
+            start_task(loop, self._leave(names, place))
+        try:
+            yield left
+            if ahead and (await asyncio.wait(ahead, timeout=timeout and left()))[1]:
+                raise Timeout(TOO_LATE)
+        finally:
+            submitted.set_result(None)
+
+    async def _leave(self, names: list[OrderKey], place: set[asyncio.Future[None]]) -> None:
+        """Free the keys of a write, even of a cancelled one, only after the writes before it."""
+        await asyncio.wait(place)
+        for name in names:
+            if self.order.get(name) is place:
+                del self.order[name]
+
+    async def store(
+        self,
+        flow: object,
+        keys: Iterable[object],
+        values: Sequence[bytes],
+        inline_bytes_max: int,
+        timeout: float | None = None,
+        retry: Retry | int | None = None,
+    ) -> tuple[Sequence[bytes], float | None]:
+        """Upload the values that exceed a size, `in_order`.
+
+        Returns each value or its reference, and what is left of `timeout`.
+        """
+        is_large = max(map(len, values), default=0) > inline_bytes_max
+        if not (is_large or self.order):
+            return values, timeout
+        async with self.in_order(flow, keys, timeout, is_large) as left:
+            stored = [
+                await self.upload(value, timeout and left(), retry)
+                if len(value) > inline_bytes_max
+                else value
+                for value in values
+            ]
+        return stored, timeout and left()
 
     async def upload(
         self, encoded: bytes, timeout: float | None = None, retry: Retry | int | None = None
@@ -213,13 +277,22 @@ class LargeValueTransfer:
             raise NotCommitted(TOO_LATE) from error
 
     async def prepare(
-        self, command: Command, timeout: float | None, retry: Retry | int | None
-    ) -> tuple[Command, list[bytes], float]:
-        """Replace the large values and operands of a command that `has_large` by references.
+        self,
+        ns: str,
+        command: Command,
+        size_bytes: int,
+        timeout: float | None,
+        retry: Retry | int | None,
+    ) -> tuple[Command, int, float | None]:
+        """Replace the large values and operands of a write of keys by references, `in_order`.
 
-        Returns the new command, the references of its uploads, and the seconds left for it.
+        Returns the command to submit at once, its size, and what is left of `timeout`.
         """
-        left, references = self.countdown(timeout), list[bytes]()
+        # quorate reads its own rows directly, so they are never stored in chunks.
+        is_large = size_bytes > INLINE_BYTES_MAX and not is_reserved(ns)
+        if not (is_large or self.order):
+            return command, size_bytes, timeout
+        references = list[bytes]()
 
         async def check(encoded: bytes) -> bytes:
             _check_size(encoded)
@@ -229,9 +302,13 @@ class LargeValueTransfer:
             references.append(await self.upload(encoded, timeout and left(), retry))
             return references[-1]
 
-        command = await _with_short_operands(command)
-        commands.validate(await _with_values(command, check))  # before anything is uploaded
-        return await _with_values(command, upload), references, left()
+        async with self.in_order(ns, _keys_of(command), timeout, is_large) as left:
+            if is_large:
+                command = await _with_short_operands(command)
+                commands.validate(await _with_values(command, check))  # before anything is uploaded
+                command = commands.with_uploads(references, await _with_values(command, upload))
+                size_bytes = len(codec.dumps(command))
+        return command, size_bytes, timeout and left()
 
     # --- reading ----------------------------------------------------------------------------------
 
@@ -310,6 +387,14 @@ class LargeValueTransfer:
         """Like `current`, for one key. Returns None if the key has been deleted."""
         _, rows = await self.current(row, _as_rows, timeout, Machine.kv_get, row.key, ns)
         return rows[0] if rows else None
+
+
+def _keys_of(command: Command) -> list[str]:
+    """Return the keys that a command writes, reads or compares."""
+    if command[0] != ops.TXN:
+        return [ALL_KEYS if command[0] in (ops.DELETE_PREFIX, ops.RANGE) else command[2]]
+    compared = [ALL_KEYS if one[2] == "count" else one[1] for one in command[1]]
+    return compared + [key for step in (*command[2], *command[3]) for key in _keys_of(step)]
 
 
 async def _operand(operator: str, encoded: bytes) -> bytes:

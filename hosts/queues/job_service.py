@@ -10,6 +10,7 @@ import asyncio
 import math
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import batched
 from typing import TYPE_CHECKING, Any, Final, Literal, get_args
 
 from quorate.core.calls.pagination import PageBudget
@@ -34,7 +35,8 @@ from quorate.core.machine.jobs.job_commands import (
 )
 from quorate.core.machine.jobs.job_rows import RESULTS, STATUSES, JobRow, Verb, unset_options
 from quorate.core.machine.jobs.queue import Waiter
-from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
+from quorate.core.machine.large_values import is_reference
+from quorate.core.system.clock import countdown
 from quorate.core.telemetry.error_logging import RepeatFilter
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.queues import checks
@@ -116,9 +118,9 @@ class Jobs:
         group.check_running()
         if group.time.era:
             return left_s
-        until = group.clock.monotonic() + left_s
+        left = countdown(group.clock, left_s)
         await group.sync_time(left_s)
-        return max(0.0, until - group.clock.monotonic())
+        return left()
 
     @property
     def has_waiters(self) -> bool:
@@ -147,14 +149,12 @@ class Jobs:
         The queue's name, the ID and the size must be valid.
         """
         job = (id_, data, encode_options(options))
-        put = job, options.declared
+        key = queue, round(left_s / TIMEOUT_STEP_S)
+        upload = is_reference(data) and data  # its own batch, which fails if the upload is gone
         try:
-            if len(data) == REFERENCE_BYTES and is_reference(data):
-                # It gets its own command, which fails if the upload is gone.
-                outcome = (await self._send_puts(left_s, queue, [put])).get(0)
-            else:
-                key = queue, round(left_s / TIMEOUT_STEP_S)
-                outcome = await self._puts.add(key, put, size_of_job(job), left_s)
+            outcome = await self._puts.add(
+                key, (job, options.declared), size_of_job(job), left_s, upload
+            )
         except LockLost as error:
             (outcome,) = self._repeated(queue, [id_], error)
         if outcome == "full":
@@ -503,7 +503,7 @@ class Jobs:
             ids, after = self._group.machine.jobs.scan_ids(queue, status, after, CHECK_ROWS)
             yield ids
         ids = [id_ for id_ in indexed or () if id_ > after]
-        yield from (ids[start : start + CHECK_ROWS] for start in range(0, len(ids), CHECK_ROWS))
+        yield from map(list, batched(ids, CHECK_ROWS, strict=False))
 
     async def describe(self, left_s: float, queue: str) -> dict[str, Any]:
         await self._group.read_point("linearizable", left_s)

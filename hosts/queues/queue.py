@@ -38,6 +38,8 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.stage_names import list_stages
 from quorate.core.machine.large_values import is_reference
+from quorate.core.machine.ops import JOBS_PUT
+from quorate.core.system.clock import countdown
 from quorate.core.system.fence import current_fence, refuse_if_lost, write_in_flight
 from quorate.core.telemetry import tracing
 from quorate.core.values import typed
@@ -168,11 +170,11 @@ class Queue(Generic[V]):
 
     async def _declare_rules(self, left_s: float) -> float:
         """Send this handle's options to the cluster once, and return the seconds that remain."""
-        until = self._transport.clock.monotonic() + left_s
+        left = countdown(self._transport.clock, left_s)
         if self._unsaid:
             self._most_stages = await self._jobs.set_rules(left_s, self.name, self._unsaid)
             self._unsaid = {}
-        return max(0.0, until - self._transport.clock.monotonic())
+        return left()
 
     async def put(
         self,
@@ -241,7 +243,9 @@ class Queue(Generic[V]):
         if change:
             options = self._with_fingerprint([data], options, change)
         id_ = change["request_id"] = self._id(change.get("request_id"))
-        stored = data if len(data) <= VALUE_BYTES_MAX else await self._ref.stored(data, change)
+        stored = data
+        if len(data) > VALUE_BYTES_MAX or self._transport.large.order:
+            (stored,) = await self._stored([data], options, change)
 
         async def attempt(left_s: float) -> Job[V]:
             if self._unsaid:
@@ -257,6 +261,16 @@ class Queue(Generic[V]):
         except OutcomeUnknown as error:
             error.request_id = id_
             raise
+
+    async def _stored(
+        self, values: list[bytes], options: PutOptions, change: WriteKeywords
+    ) -> Sequence[bytes]:
+        """Upload the large values of a put, and wait for those of earlier puts."""
+        flow, timeout, retry = (JOBS_PUT, self.name), change.get("timeout"), change.get("retry")
+        stored, change["timeout"] = await self._transport.large.store(
+            flow, [options.key], values, VALUE_BYTES_MAX, timeout, retry
+        )
+        return stored
 
     def _with_fingerprint(
         self, values: Sequence[bytes], options: PutOptions, change: WriteKeywords
@@ -340,21 +354,19 @@ class Queue(Generic[V]):
         refuse_if_replaced()
         options = self._with_fingerprint(values, options, change)
         named = change["request_id"] = self._id(change.get("request_id"))
-        jobs = [(f"{named}:{at}", data) for at, data in enumerate(values)]
-        checks.job_id(jobs[-1][0] if jobs else named)
-        stored = [(id_, await self._ref.stored(data, change)) for id_, data in jobs]
+        ids = [f"{named}:{at}" for at in range(len(values))]
+        checks.job_id(ids[-1] if ids else named)
+        stored = list(zip(ids, await self._stored(values, options, change), strict=True))
         unsent, added, known = chunks(stored, options), 0, dict[str, View]()
         outcome = OutcomeTracker()
 
         async def attempt(left_s: float) -> None:
             nonlocal added
-            now = self._transport.clock.monotonic
-            until = now() + left_s
+            left = countdown(self._transport.clock, left_s)
             await self._declare_rules(left_s)
             while unsent:
                 chunk = unsent[0]
-                left_s = max(0.0, until - now())
-                count, existing = await self._jobs.put_many(left_s, self.name, chunk, options)
+                count, existing = await self._jobs.put_many(left(), self.name, chunk, options)
                 if any(is_reused(job.get("carried"), options.carried) for job in existing):
                     raise reuse_error(f"queue {self.name!r}", named)
                 known.update((job["id"], job) for job in existing)
@@ -362,7 +374,7 @@ class Queue(Generic[V]):
                 outcome.may_be_applied = added > 0
                 unsent[0] = chunk[count:]
                 if unsent[0]:
-                    raise checks.full(self.name, f"only {added} of {len(jobs)} jobs were put")
+                    raise checks.full(self.name, f"only {added} of {len(ids)} jobs were put")
                 del unsent[0]
 
         try:
@@ -372,7 +384,7 @@ class Queue(Generic[V]):
                     await self._stored_job(known[id_], options, change.get("timeout"))
                     if id_ in known
                     else Job(self._ref, {"id": id_, "data": data, "key": options.key})
-                    for id_, data in jobs
+                    for id_, data in zip(ids, values, strict=True)
                 ]
         except QuorateError as error:
             if added:

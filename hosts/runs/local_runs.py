@@ -10,7 +10,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from itertools import count
+from itertools import batched, count
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.calls.retry import Backoff
@@ -169,11 +169,10 @@ class LocalRuns(Deliveries):
         if not key:
             concurrency_keys.check_not_limited(self.method_of(name, method), key_limit_runs)
         id_ = check_id(id_) if id_ else f"{group.rng.getrandbits(80):020x}"
-        body = arguments = encode_call(args, kwargs, method)
-        if is_large := len(body) > VALUE_BYTES_MAX:
-            began = group.clock.monotonic()
-            body = await group.large.upload(body, timeout)
-            timeout = timeout and max(0.0, began + timeout - group.clock.monotonic())
+        arguments = encode_call(args, kwargs, method)
+        (body,), timeout = await group.large.store(
+            RUNS, (id_, key or id_), [arguments], VALUE_BYTES_MAX, timeout
+        )
         now_ms = self.now_ms()
         carried = capture()
         if fingerprint := self.fingerprint(id_, arguments, caller):
@@ -199,7 +198,7 @@ class LocalRuns(Deliveries):
             writes += concurrency_keys.joining(group.machine, id_, run, next(self._ties))
         writes = [*opening(id_, run, at_ms), *writes]
         command = commands.txn(new, writes, [commands.get(id_, ns=RUNS)])
-        if is_large:
+        if body is not arguments:
             command = commands.with_uploads([body], command)
         size_bytes = len(body) + 2 * len(writes) * len(id_ + name + key)
         self._starting.set()
@@ -474,8 +473,8 @@ class LocalRuns(Deliveries):
 
     async def _unload_idle(self, runs: list[RunExecution]) -> None:
         try:
-            for at in range(0, len(runs), UNLOADS_AT_ONCE):
-                for running in runs[at : at + UNLOADS_AT_ONCE]:
+            for batch in batched(runs, UNLOADS_AT_ONCE, strict=False):
+                for running in batch:
                     self.unload_if_idle(running, IN_MEMORY_S)
                 await asyncio.sleep(0)
         finally:

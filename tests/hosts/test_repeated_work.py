@@ -715,3 +715,21 @@ async def test_a_recorded_get_many_does_not_depend_on_the_order_of_its_keys():
 
         await replay(host, body)
         assert results == [{}, {}]
+
+
+class Log(quorate.Agent):
+    async def note(self, data):
+        HERE.setdefault("sizes", []).append(len(data))
+
+
+async def test_a_large_tell_of_a_handler_keeps_its_place():
+    async with cluster_of(3) as (_, host):
+        log = await host.agents.start(Log, "log")
+
+        async def handler(_):
+            log.tell.note(bytes(2 << 20))
+            log.tell.note(b"small")
+            await pause(1)
+
+        await handle_twice(host, handler)
+        assert HERE["sizes"] == [2 << 20, 5]

@@ -346,16 +346,17 @@ class GuaranteedSender(TaskOwner):
             raise error
         body, receipt = wire.encode_call(args, kwargs, method), options[RECEIPT]
         key = self._next_key(target, self._process, 0, body, options)
-        uploads = [await self._group.large.upload(body)] if len(body) > INLINE_BYTES_MAX else []
+        (stored,), _ = await self._group.large.store(line_of(key), [""], [body], INLINE_BYTES_MAX)
         sender = Sender(self._context.host_id)
-        data = self.stored_form(sender, method, (*uploads, body)[0], options, known).encode()
+        data = self.stored_form(sender, method, stored, options, known).encode()
         life, earlier = self._life_of(target), self._group.machine.kv_get(receipt, RECEIPTS)
         is_new = commands.compare(receipt, "exists", "=", False, RECEIPTS)
         if earlier and "delivery" not in options and 0 < _recipient_life(earlier.value) < life:
             is_new = commands.compare(receipt, "mod", "=", earlier.mod_revision, RECEIPTS)
         put = commands.put(key, codec.dumps([0, data]), ns=AGENT_MESSAGES)
         command = commands.txn([is_new], [put, _put_receipt(options, life)])
-        command = commands.with_uploads(uploads, command) if uploads else command
+        if stored is not body:
+            command = commands.with_uploads([stored], command)
         _, _, answer = await self._group.propose(command, len(data) + MESSAGE_BYTES, None)
         if results.raise_for(answer, f"a tell to agent {target!r}")[1]:
             self._on_stored(("", target, rank_in(options)), key, known.starts)

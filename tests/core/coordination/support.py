@@ -1,12 +1,15 @@
 """Code that is shared by the tests of this folder."""
 
+import asyncio
 from random import Random
+from unittest.mock import patch
 
 import pytest
 
 import quorate
 from quorate import Else, If, Then
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.group import large_values
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
@@ -53,3 +56,20 @@ async def use_every_call(kv):
     with pytest.raises(quorate.UsageError, match="up to 1 MiB"):
         await kv.txn(If(quorate.value("k/1") < big(1)))
     await kv.delete_prefix("k/")
+
+
+async def write_in_order(side, large):
+    """Also run through a client, by `tests/hosts/client/test_large_values.py`."""
+    kv, queue, watch = side.kv, side.queue("q"), side.kv.watch("o/")
+    await asyncio.gather(kv.put("k", large), kv.put("k", 1))
+    assert await kv.get("k") == 1
+    values = {"o/1": large, "o/2": 2, "o/3": large[:300], "o/4": 4}
+    await asyncio.gather(*(kv.put(key, value) for key, value in values.items()))
+    assert [(await anext(watch)).key for _ in values] == list(values)
+    jobs = [big(1, 1_600_000), b"2", big(3, 1_000_001), b"4"]
+    with patch.object(large_values, "CHUNK_BYTES", 256 * 1024):
+        await asyncio.gather(*map(queue.put, jobs[:3]), queue.put_many(jobs[3:]))
+    for value in jobs:
+        job = await anext(queue.take(ttl=600))
+        assert len(job.value) == len(value)
+        await job.done()

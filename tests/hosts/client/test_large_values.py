@@ -11,7 +11,7 @@ import quorate
 import quorate.sync
 from quorate.core.group import large_values
 from quorate.hosts.cli.deploy_check.backup_runs import snapshot_of
-from tests.core.coordination.support import big, use_every_call
+from tests.core.coordination.support import big, use_every_call, write_in_order
 from tests.hosts.client.cluster_support import PATIENT, Line, connected, hosts, scenario, until
 from tests.scenarios import FAST
 
@@ -92,3 +92,9 @@ async def test_a_backup_has_the_chunks(tmp_path):
         assert await host.kv.get("k") == VALUE
         await host.kv.delete("k")
         assert host.runtime.group.machine.next_deadline_ms() is not None
+
+
+@scenario
+async def test_gathered_writes_keep_their_order(small):
+    async with connected() as (_, client):
+        await write_in_order(client, big(1, 5000))

@@ -253,3 +253,12 @@ async def test_invalid_keys_and_limits_are_refused():
         assert await (await host.runs.start(tenant.work("k"), **longest)) == "k"
     with pytest.raises(quorate.UsageError, match="key_limit="):
         quorate.durable(key_limit=0)
+
+
+async def test_a_start_with_large_arguments_keeps_its_place():
+    async with tenants() as cluster:
+        host = cluster.hosts["a"]
+        labels, work = ["a" * 1_000_001, "a2", "a3"], host.agents.get("a").work
+        starts = (host.runs.start(work(label), key="k", key_limit=1) for label in labels)
+        await asyncio.gather(*await asyncio.gather(*starts))
+        assert [label[:2] for label in begun()] == ["aa", "a2", "a3"]
