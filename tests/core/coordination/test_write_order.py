@@ -8,6 +8,7 @@ import quorate
 from quorate import If, Then
 from tests.core.coordination.support import big, write_in_order
 from tests.core.coordination.test_large_values import on_hosts, small
+from tests.hosts.runs.hosts import pause
 
 __all__ = ["small"]
 
@@ -25,7 +26,7 @@ async def begin(write):
 
 async def test_gathered_writes_keep_their_order(_, host, /, small):
     await write_in_order(host, LARGE)
-    await asyncio.sleep(0.1)
+    await pause(0.1)
     assert not host.runtime.group.large.order
 
 
