@@ -42,11 +42,11 @@ class RemoteAgentService:
         self.classes = Classes(AgentBaseTypes(Agent, AgentProxy))
         self.calls = calls
         self.owner_leases = owners
-        self.stop = partial(transport.order, "agents.stop")
-        self.stop_matching = partial(transport.order, "agents.stop_matching")
-        self.restart = partial(transport.order, "agents.restart")
-        self.move = partial(transport.order, "agents.move")
-        self.update_meta = partial(transport.order, "agents.update_meta")
+        self.stop = partial(transport.write, "agents.stop")
+        self.stop_matching = partial(transport.write, "agents.stop_matching")
+        self.restart = partial(transport.write, "agents.restart")
+        self.move = partial(transport.write, "agents.move")
+        self.update_meta = partial(transport.write, "agents.update_meta")
         self.whereis = partial(transport.ask, "agents.whereis")
         self.describe = partial(transport.ask, "agents.describe")
         self.inspect = partial(transport.ask, "agents.inspect")
@@ -67,7 +67,7 @@ class RemoteAgentService:
             until
         )
         left_s = max(0.0, until - self._transport.clock.monotonic())
-        await self._transport.order(
+        await self._transport.write(
             "agents.start", name, words, on_conflict, timeout=left_s, **change
         )
 

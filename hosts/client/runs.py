@@ -88,13 +88,13 @@ class RemoteRunHandleService:
 
     async def send(self, name: str, value: bytes, change: WriteKeywords) -> None:
         plain = codec.decode_marked(value)
-        self.heard = await self._transport.order("run.send", self.id, name, plain, **change)
+        self.heard = await self._transport.write("run.send", self.id, name, plain, **change)
 
     async def cancel(self, change: WriteKeywords) -> None:
-        self.heard = await self._transport.order("run.cancel", self.id, **change)
+        self.heard = await self._transport.write("run.cancel", self.id, **change)
 
     async def retry(self, step: str, change: WriteKeywords) -> None:
-        self.heard = await self._transport.order("run.retry", self.id, step, **change)
+        self.heard = await self._transport.write("run.retry", self.id, step, **change)
 
     async def delete(self, timeout: float | None) -> bool:
         answer = await request(self._transport, "runs.delete", timeout, writes=True, id=self.id)
@@ -123,7 +123,7 @@ class RemoteRunService:
         self._transport = transport
         self._request = partial(request, transport)
         self.handle: Callable[..., Any] = partial(RemoteRunHandleService, transport)
-        self.forget = partial(transport.order, "runs.forget")
+        self.forget = partial(transport.write, "runs.forget")
 
     async def _order(self, name: str, call: RunCall, change: WriteKeywords, *more: Any) -> Any:
         now = self._transport.clock.monotonic
@@ -134,7 +134,7 @@ class RemoteRunService:
             change["timeout"] = max(0.0, until - now())
         options = {name: value for name, value in call.options.items() if name == "min_version"}
         message = call.agent, call.method, body, options, words
-        return await self._transport.order(name, message, *more, **change)
+        return await self._transport.write(name, message, *more, **change)
 
     async def start(
         self, call: RunCall, start: RunStart, timeout: float | None, retry: Retry | int | None
@@ -153,7 +153,7 @@ class RemoteRunService:
 
     async def set_paused(self, name: str, change: WriteKeywords, *, is_paused: bool) -> None:
         operation = "runs.pause_schedule" if is_paused else "runs.resume_schedule"
-        await self._transport.order(WIRE_PREFIX + operation, {"name": name}, **change)
+        await self._transport.write(WIRE_PREFIX + operation, {"name": name}, **change)
 
     async def schedules(self, after: str, limit: int, timeout: float | None) -> Sequence[Schedule]:
         link, seconds = self._transport.link, self._transport.seconds(timeout)
@@ -171,7 +171,7 @@ class RemoteRunService:
         return (await self._request("runs.retention", timeout))["seconds"]
 
     async def set_retention(self, seconds: float, change: WriteKeywords) -> None:
-        await self._transport.order(
+        await self._transport.write(
             WIRE_PREFIX + "runs.set_retention", {"seconds": seconds}, **change
         )
 

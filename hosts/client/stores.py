@@ -119,14 +119,16 @@ async def in_session(transport: RemoteTransport, options: dict[str, Any], send: 
     return await session.take_turn(send, timeout_s)
 
 
-def ordering(transport: RemoteTransport, options: dict[str, Any]) -> Callable[..., Awaitable[Any]]:
+def writer_for(
+    transport: RemoteTransport, options: dict[str, Any]
+) -> Callable[..., Awaitable[Any]]:
     """Remove `request_id` and `retry` from options, and return a `link.change` that uses them."""
     again = {name: options.pop(name, None) for name in ("request_id", "retry")}
 
-    def order(name: str, left_s: float, *args: Any) -> Awaitable[Any]:
-        return transport.order(name, *args, timeout=left_s, **again)
+    def write(name: str, left_s: float, *args: Any) -> Awaitable[Any]:
+        return transport.write(name, *args, timeout=left_s, **again)
 
-    return order
+    return write
 
 
 class RemoteStore(Store):
@@ -158,8 +160,8 @@ class RemoteStore(Store):
         refuse_if_replaced()
         for value in (args[-1], options.get("expected")):
             check_size(value)  # a message is expanded before it is measured
-        order = ordering(self._transport, options)
-        return receipt_of(await self._call(order, "store.change", options, method, args))
+        write = writer_for(self._transport, options)
+        return receipt_of(await self._call(write, "store.change", options, method, args))
 
     def _read_remote(self, method: str, options: dict[str, Any], *args: Any) -> Awaitable[Any]:
         return self._call(self._transport.link.read, "store.read", options, method, args)

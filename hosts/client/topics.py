@@ -16,7 +16,7 @@ from quorate.core.errors import Compacted
 from quorate.hosts.client.connection import NEW_GROUP, ClusterLink
 from quorate.hosts.client.consumer_groups import RemoteGroups
 from quorate.hosts.client.operations import request
-from quorate.hosts.client.stores import in_session, ordering, receipt_of
+from quorate.hosts.client.stores import in_session, receipt_of, writer_for
 from quorate.hosts.client.subscriptions import RemoteStream
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.members import Member
@@ -59,8 +59,8 @@ class RemoteTopicService:
     async def publish(self, topic: TopicRef, draft: Draft, update: dict[str, Any]) -> Receipt:
         # Without a level, a host of the previous release would publish as `eventual`.
         update["consistency"] = update.get("consistency") or default_level(update)
-        order = ordering(self._transport, update)
-        send = partial(self._call, order, "topic.publish", topic)
+        write = writer_for(self._transport, update)
+        send = partial(self._call, write, "topic.publish", topic)
         answer = await in_session(
             self._transport, update, lambda left_s, token: send(left_s, draft, update, token)
         )

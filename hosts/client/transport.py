@@ -125,7 +125,7 @@ class RemoteTransport:
     ) -> ElectionRecord | None:
         return await wait_for(self.link, "group.elected", name, seen, self.link.revision)
 
-    async def order(self, name: str, *args: Any, **change: Unpack[WriteKeywords]) -> Any:
+    async def write(self, name: str, *args: Any, **change: Unpack[WriteKeywords]) -> Any:
         """Call a mutating method on the host.
 
         The client makes the retries under one request ID, so that they can continue on another
