@@ -52,7 +52,8 @@ class HostCommands:
             return 0
         profiler, self._profiler = self._profiler, None
         profiler.disable()
-        return sum(function.callcount for function in profiler.getstats())
+        # C functions, whose `code` is a name, are counted despite `builtins=False`.
+        return sum(one.callcount for one in profiler.getstats() if type(one.code) is not str)
 
     async def load(self, command: Command) -> dict[str, Any]:
         """A closed loop of `put` or of linearizable `get`."""
