@@ -10,6 +10,7 @@ import re
 import sys
 import textwrap
 from collections.abc import Callable, Iterable
+from itertools import groupby
 from pathlib import Path
 from typing import Any
 
@@ -65,10 +66,13 @@ def _setup(run: Run) -> list[Block]:
         for title, path in VERSIONS.items()
         for version in re.findall(r"\d+\.[\d.]+", at(run["systems"], path) or "")[:1]
     )
+    repeats = sorted(
+        (setup["commit"], setup["python"], name) for name, setup in run.get("repeats", {}).items()
+    )
     repeated = "".join(
-        f" The benchmark `{name}` measured commit `{setup['commit']}` on {setup['python']}."
-        for name, setup in run.get("repeats", {}).items()
-        if setup["commit"] != run["commit"]
+        f" {', '.join(f'`{name}`' for *_, name in names)} measured commit `{commit}` on {python}."
+        for (commit, python), names in groupby(repeats, lambda repeat: repeat[:2])
+        if commit != run["commit"]
     )
     text = (
         f"The machine had {machine['cores']} {machine['cpu']} cores, and a 4 KiB `fdatasync` took "
