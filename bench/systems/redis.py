@@ -37,7 +37,9 @@ class Redis(System):
         if shutil.which("redis-server") is None:
             raise Missing("redis-server is not on PATH: apt-get install redis-server")
         if find_spec("hiredis") is None:
-            raise Missing("hiredis is not installed: pip install 'quorate-cluster[bench]'")
+            raise Missing(
+                'hiredis is missing: in a checkout of quorate, run pip install ".[bench]"'
+            )
 
     @classmethod
     def configuration(cls) -> dict[str, Any]:

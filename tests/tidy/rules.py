@@ -291,6 +291,7 @@ HOMES: dict[str, tuple[str, ...]] = {
         "core/values/typed/",
         "hosts/client/",
         "hosts/operations/",
+        "bench/peers/",
         "tests/hosts/operations/",
     ),
     "aiohttp": (
