@@ -128,6 +128,23 @@ class Client:
     ) -> Lock: ...
     def barrier(self, name: str, parties: int, *, ttl: float | None = None) -> Barrier: ...
     def election(self, name: str) -> Election: ...
+    def singleton(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        *,
+        ttl: float | None = None,
+        retry: Retry | int | None = None,
+    ) -> None: ...
+    def shards(
+        self,
+        name: str,
+        count: int,
+        function: Callable[..., Any],
+        *,
+        ttl: float | None = None,
+        retry: Retry | int | None = None,
+    ) -> None: ...
     def limit(
         self, name: str, amount: float | None = None, *, per: float | None = None
     ) -> Limit: ...

@@ -1,4 +1,4 @@
-"""Injected bugs in leases, rate limits, barriers, shared locks and fences."""
+"""Injected bugs in leases, rate limits, barriers, shared locks, fences and shards."""
 
 from __future__ import annotations
 
@@ -16,6 +16,8 @@ from quorate.core.machine import locks, machine
 from quorate.core.machine.claim_checks import ClaimChecks
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import Claimant
+from quorate.core.machine.results import is_failed
+from quorate.core.machine.shards import ShardTable
 from quorate.hosts.api import client as interface
 
 EARLY_RATIO = 0.5
@@ -99,6 +101,24 @@ def unfenced_at_once(claim: Any, grant: Any, *args: Any) -> Any:
     return RELEASE_HELD(claim, grant, *args)
 
 
+EXCHANGE = ShardTable.exchange
+
+
+def never_rebalanced(table: ShardTable, command: list[Any]) -> Any:
+    """A member that stays keeps the shards beyond its quota."""
+    result = EXCHANGE(table, command)
+    return result if is_failed(result) else [result[0], max(result[1], len(result[2])), result[2]]
+
+
+def released_while_running(table: ShardTable, command: list[Any]) -> Any:
+    """The shards beyond a member's quota are released before their functions have ended."""
+    if is_failed(result := EXCHANGE(table, command)):
+        return result
+    excess = [shard[:2] for shard in result[2][result[1] :]]
+    EXCHANGE(table, [*command[:6], excess, command[7]])
+    return result
+
+
 CUTS: dict[str, Any] = {"kinds": ("isolate", "halves")}
 
 
@@ -131,6 +151,9 @@ MUTANTS = (
         "fences", "fence-checked-by-sender", (machine, "ClaimChecks", UncheckedClaims), world=CUTS
     ),
     mutant("fences", "fence-ended-early", (claims.Claim, "_release_held", unfenced_at_once)),
+    mutant("shards", "shard-not-fenced", (machine, "ClaimChecks", UncheckedClaims), world=CUTS),
+    mutant("shards", "shard-released-early", (ShardTable, "exchange", released_while_running)),
+    mutant("shards", "shards-not-rebalanced", (ShardTable, "exchange", never_rebalanced)),
     live_only(
         "lease-kept-beyond-its-end",
         (leases, "LeaseValidity", NonExpiringValidity),

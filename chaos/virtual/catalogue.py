@@ -6,6 +6,7 @@ from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.virtual.agents.subject import AgentsSubject
 from quorate.chaos.virtual.attempts.subject import AttemptsSubject
 from quorate.chaos.virtual.coordination.fences import FencesSubject
+from quorate.chaos.virtual.coordination.shards import ShardsSubject
 from quorate.chaos.virtual.coordination.subject import (
     BarriersSubject,
     LimitsSubject,
@@ -39,6 +40,7 @@ SUBJECTS: dict[str, type[Subject]] = {
     BarriersSubject.name: BarriersSubject,
     SharingSubject.name: SharingSubject,
     FencesSubject.name: FencesSubject,
+    ShardsSubject.name: ShardsSubject,
     StoresSubject.name: StoresSubject,
     PartitionsSubject.name: PartitionsSubject,
     LevelsSubject.name: LevelsSubject,

@@ -22,6 +22,7 @@ from quorate.core.machine.argument_checks import text as _text
 from quorate.core.machine.jobs.job_commands import JOB_CHECKS, check_id, check_queue
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.lease_attachments import REVOKED
+from quorate.core.machine.shards import SEPARATOR
 
 Check = Callable[[Sequence[Any]], None]
 
@@ -258,6 +259,19 @@ def _proclaim(command: Sequence[Any]) -> None:
     _bytes("value", value, limits.LOCATION_BYTES_MAX)
 
 
+def _shards_exchange(command: Sequence[Any]) -> None:
+    _, _, name, count, lease, owner, released, stays = command
+    _text("name", name, limits.SHARDS_NAME_BYTES_MAX)
+    if SEPARATOR in name:
+        raise UsageError(f"the name {name!r:.60} must not contain {SEPARATOR!r}")
+    _int("number of shards", count, 1, limits.SHARDS_MAX)
+    _acquire((0, 0, name, lease, owner, b"", stays))
+    _int("number of released shards", len(released), 0, limits.SHARDS_MAX)
+    for shard, token in released:
+        _int("shard", shard)
+        _int("token", token)
+
+
 def _register(command: Sequence[Any]) -> None:
     _, _, name, value, meta, lease, policy = command
     _name(name)
@@ -387,6 +401,7 @@ CHECKS: Final[dict[int, Check]] = {
     ops.ELECTION_CAMPAIGN: _acquire,
     ops.ELECTION_RESIGN: _release,
     ops.ELECTION_PROCLAIM: _proclaim,
+    ops.SHARDS_EXCHANGE: _shards_exchange,
     ops.NAME_REGISTER: _register,
     ops.NAME_UNREGISTER: _unregister,
     ops.NAME_UPDATE_META: _update_meta,

@@ -217,6 +217,18 @@ def election_proclaim(name: str, term: int, value: bytes) -> Command:
     return (ops.ELECTION_PROCLAIM, name, term, value)
 
 
+def shards_exchange(
+    name: str,
+    count: int,
+    lease: int,
+    owner: bytes = b"",
+    released: Sequence[tuple[int, int]] = (),
+    stays: bool = True,
+) -> Command:
+    """Join or leave a group, release each (shard, token), and take free shards for `owner`."""
+    return (ops.SHARDS_EXCHANGE, name, count, lease, owner, list(released), stays)
+
+
 def name_register(
     name: str, value: bytes, meta: bytes = b"", lease: int = 0, policy: Policy = "fail"
 ) -> Command:

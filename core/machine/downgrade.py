@@ -28,6 +28,8 @@ def downgrade(command: Sequence[Any]) -> Sequence[Any]:
     if op == ops.TXN:
         branches = ([*map(downgrade, branch)] for branch in command[2:])
         return (op, [*map(_compare, command[1])], *branches)
+    if op == ops.SHARDS_EXCHANGE:  # it changes nothing, and its sender waits for the upgrade
+        return ops.ELECTION_RESIGN, command[1], command[3], command[4], 0
     if op == ops.RANGE:
         return (*command[:4], command[4] or TXN_RANGE_KEYS_MAX)
     if op in (ops.PUT, ops.COMPARE_AND_SET):

@@ -102,6 +102,12 @@ class Attachments:
         if lease:
             self.attach(lease, kind, key)
 
+    def keys(self, lease: int, kind: int, prefix: bytes) -> set[str]:
+        """Return the keys of a lease's items of one kind that begin with `prefix`."""
+        head = _prefix(lease) + kind.to_bytes()
+        rows = self._fx.scan(ATTACHED, head + prefix, head + prefix + b"\xff")
+        return {row[len(head) :].decode() for row, _ in rows}
+
     def take_all(self, lease: int) -> list[tuple[int, bytes]]:
         """Removes the lease and its rows; returns (kind, key) of each, in order."""
         start = _prefix(lease)

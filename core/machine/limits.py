@@ -55,6 +55,9 @@ LEASE_TTL_MS_MAX: Final = 7 * 24 * 3600 * 1000
 LEASE_ATTACHMENTS_MAX: Final = 16_384
 """A lease ends in one command, which spends about 10 us on each attached item."""
 QUEUE_WAITERS_MAX: Final = 1024
+SHARDS_MAX: Final = 4096
+"""One command can grant them all, at about 25 us each."""
+SHARDS_NAME_BYTES_MAX: Final = 400
 
 SESSIONS_MAX: Final = 4096
 SESSION_RESULTS_MAX: Final = 16_384

@@ -47,6 +47,7 @@ from quorate.core.machine.results import (
     Result,
 )
 from quorate.core.machine.sessions import ClosedSessionResults, Session, Sessions, when_unknown
+from quorate.core.machine.shards import ShardTable
 from quorate.core.machine.store import ELECTIONS, LOCKS, META, Store
 from quorate.core.machine.timekeeping import Timekeeping
 from quorate.core.machine.timestamped_records import TimestampedRecords
@@ -180,6 +181,7 @@ class Machine(MachineReads):
             ops.ELECTION_CAMPAIGN: self._elections.acquire,
             ops.ELECTION_RESIGN: self._elections.release,
             ops.ELECTION_PROCLAIM: self._elections.proclaim,
+            ops.SHARDS_EXCHANGE: ShardTable(self._fx, self._attachments, self._elections).exchange,
             ops.NAME_REGISTER: self._names.register,
             ops.NAME_UNREGISTER: self._names.unregister,
             ops.NAME_UPDATE_META: self._names.update_meta,

@@ -97,6 +97,7 @@ FAILURES: Final[Mapping[str, tuple[type[QuorateError], str]]] = {
     "not_found": (NotFound, "it does not exist"),
     "not_holder": (LockLost, "the caller is neither holding it nor waiting for it"),
     "lock_lost": (LockLost, "the lock is no longer held, so nothing was written"),
+    "other_count": (UsageError, "the other members use another number of shards"),
     "queue_full": (Overloaded, "too many callers are waiting for this lock or election"),
     "owner_dead": (OwnerDead, "an owner does not exist"),
     "owner_full": (LimitExceeded, "the agent already has the maximum number of owners"),

@@ -17,6 +17,7 @@ import logging
 import os
 import time
 from dataclasses import asdict, dataclass
+from functools import partial
 from typing import Any
 
 from aiohttp import web
@@ -40,24 +41,18 @@ class Pricing:
 
 
 async def save(host: quorate.Host, key: str, token: int) -> dict[str, Any]:
-    """Save a result. The cluster refuses it if the caller's lock or leadership is lost."""
+    """Save a result. The cluster refuses it if the caller's lock or singleton is lost."""
     result = {"token": token, "by": host.id, "at": time.time()}
     await host.kv.put(key, result)
     return result
 
 
-async def refresh_reports(host: quorate.Host) -> None:
-    """Refresh the report every second, on one replica at a time."""
+async def refresh_reports(host: quorate.Host, token: int) -> None:
+    """Refresh the report every second. As a singleton, this runs on one replica at a time."""
+    log.info("%s refreshes the reports with token %d", host.id, token)
     while True:
-        try:
-            async with host.election("reports").campaign() as leadership:
-                log.info("%s refreshes the reports in term %d", host.id, leadership.term)
-                while True:  # cancelled when the leadership is lost
-                    await save(host, "results/report", leadership.term)
-                    await asyncio.sleep(1)
-        except (quorate.LockLost, quorate.LeaseExpired, quorate.Unavailable) as error:
-            log.warning("%s campaigns again: %s", host.id, error)
-            await asyncio.sleep(1)
+        await save(host, "results/report", token)
+        await asyncio.sleep(1)
 
 
 @web.middleware
@@ -130,7 +125,7 @@ async def main() -> None:
         await host.ready(timeout=300)
         runner = web.AppRunner(await create_app(host), access_log=None, shutdown_timeout=2)
         await runner.setup()
-        reports = tasks.create_task(refresh_reports(host))
+        reports = tasks.create_task(host.singleton("reports", partial(refresh_reports, host)))
         try:
             name, _, port = (os.environ.get("HTTP") or LOCAL_HTTP[host.id]).rpartition(":")
             await web.TCPSite(runner, name, int(port)).start()

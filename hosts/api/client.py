@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, Unpack
 
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
     from quorate.hosts.api.health import Health
     from quorate.hosts.queues.handler_runner import Stage
     from quorate.hosts.queues.queue import Queue, QueueOptions, Work
+    from quorate.hosts.queues.workers import Workers
     from quorate.hosts.runs.runs import Runs
     from quorate.hosts.topics.topic import Topic
 
@@ -101,6 +103,10 @@ class Client(ABC):
     @property
     @abstractmethod
     def _guards(self) -> Guards: ...
+
+    @property
+    @abstractmethod
+    def _workers(self) -> Workers: ...
 
     def lock(
         self,
@@ -190,6 +196,70 @@ class Client(ABC):
             The election, with the methods `campaign`, `leader` and `watch`.
         """
         return Election(self._claims, name)
+
+    async def singleton(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        *,
+        ttl: float | None = None,
+        retry: Retry | int | None = None,
+    ) -> None:
+        """Run a function in one of the processes that make this call, until the call is cancelled.
+
+        The process that has taken part longest runs it. If that process stops or loses its lease,
+        the function is cancelled, the cluster refuses its writes, and the next process starts it.
+
+        Args:
+            name: The name of the singleton, without "#".
+            function: Takes no arguments, or those named `token` (the fencing token) and `stop` (a
+                `threading.Event` that is set when it must end). A plain (not async) function runs
+                in a thread. If it returns, it runs again only after a move.
+            ttl: Seconds after this process dies until another takes over. Defaults to the host's
+                `session_lease_s`, or the `ttl` of `connect`.
+            retry: How often the function may fail in a row, or a `Retry`. By default it is
+                restarted after every error, with backoff.
+
+        Raises:
+            UsageError: An argument is invalid.
+            Stopped: The host has stopped or left the cluster, or the client was closed.
+            Exception: The function's error, if `retry` allows no further attempt. Another process
+                takes over.
+        """
+        from quorate.hosts.api.shards import run_shards
+
+        await run_shards(self._claims, self._workers, name, None, function, ttl, retry)
+
+    async def shards(
+        self,
+        name: str,
+        count: int,
+        function: Callable[..., Any],
+        *,
+        ttl: float | None = None,
+        retry: Retry | int | None = None,
+    ) -> None:
+        """Run a function once for each shard, spread evenly over the processes that make this call.
+
+        The call lasts until it is cancelled. Each shard behaves as a `singleton`. When a process
+        joins or leaves, only the shards that must move do, each after its function has ended.
+
+        Args:
+            name: The name of the shards, without "#".
+            count: The number of shards, from 1 to 4,096. All processes must use the same.
+            function: Takes the shard's number, from 0, and otherwise is as for `singleton`.
+            ttl: Seconds after this process dies until its shards move, as for `singleton`.
+            retry: The attempts for each shard, as for `singleton`.
+
+        Raises:
+            UsageError: An argument is invalid, or other processes use another `count`.
+            Stopped: The host has stopped or left the cluster, or the client was closed.
+            Exception: A function's error, if `retry` allows no further attempt. Other processes
+                take over all shards of this one.
+        """
+        from quorate.hosts.api.shards import run_shards
+
+        await run_shards(self._claims, self._workers, name, count, function, ttl, retry)
 
     def limit(self, name: str, amount: float | None = None, *, per: float | None = None) -> Limit:
         """Create a handle for a cluster-wide rate limit.

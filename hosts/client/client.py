@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from quorate.hosts.api.agents import Agents
     from quorate.hosts.api.health import Health
     from quorate.hosts.client.services import ClientServices
+    from quorate.hosts.queues.workers import Workers
     from quorate.hosts.runs.runs import Runs
 
 _import_services: Final = partial(import_module, "quorate.hosts.client.services")
@@ -203,6 +204,10 @@ class RemoteClient(Client):
     @property
     def _guards(self) -> Guards:
         return self._parts.services.guards
+
+    @property
+    def _workers(self) -> Workers:
+        return self._parts.services.jobs.workers
 
     def store(self, name: str, **options: Any) -> Store:
         from quorate.hosts.client.stores import RemoteStore, RemoteTypedStore

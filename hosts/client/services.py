@@ -17,6 +17,7 @@ from quorate.core.errors import QuorateError
 from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
 from quorate.hosts.api import health as health
+from quorate.hosts.api import shards as shards
 from quorate.hosts.api.agents import Agents
 from quorate.hosts.client import stores as stores
 from quorate.hosts.client.agents import HOST_ONLY, RemoteAgentService

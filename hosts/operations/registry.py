@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Struct, UnsetType
@@ -335,10 +336,13 @@ def _election(election: ElectionRecord) -> dict[str, Any]:
 async def list_elections(call: Call, request: ListClaims) -> dict[str, Any]:
     """List elections and their leaders.
 
-    These are the elections of applications, not of Raft. The list is this host's copy, which may be
-    stale.
+    These are the elections of applications, not those of Raft, singletons or shards. The list is
+    this host's copy, which may be stale.
     """
-    machine = call.host.runtime.group.machine
-    found = machine.elections(request.prefix, after=request.after, limit=request.limit + 1)
+    from quorate.core.machine.shards import PREFIX
+
+    read = partial(call.host.runtime.group.machine.elections, limit=request.limit + 1)
+    found = [one for one in read(request.prefix, after=request.after) if one.name < PREFIX]
+    found += read(request.prefix, after=max(request.after, f"{PREFIX}\U0010ffff"))
     rows = (_election(one) | _claimants(call, request, one) for one in found)
     return first_of("elections", rows, request.limit)

@@ -21,7 +21,7 @@ WIRE_PREFIX: Final = "api."
 RESOURCES: Final = (
     *("health", "cluster", "clients", "members", "snapshots", "kv", "registry", "leases", "stores"),
     *("partition", "agents", "hosts", "queues", "runs", "topics", "guards", "server", "group"),
-    "disk",
+    *("disk", "shards"),
 )
 COMMANDS: Final = {
     "health": ("health", ""),
@@ -33,6 +33,7 @@ COMMANDS: Final = {
     "unregister": ("registry", ""),
     "locks": ("registry", ""),
     "elections": ("registry", ""),
+    "shards": ("shards", ""),
     "lease": ("leases", "grant, renew and revoke leases"),
     "member": ("members", "add, remove, readdress and list members"),
     "transfer": ("members", ""),

@@ -28,6 +28,8 @@ from quorate.hosts.sync.bridge import Block, Bridge
 from quorate.hosts.sync.wrapping_rules import TAKE_WORK, in_threads, is_facade, own_bases
 
 Again = Callable[[], "Handle"]
+DRAINED = ("work", "take", "singleton", "shards")
+"""The methods whose work SIGTERM lets finish."""
 
 
 class Handle:
@@ -74,12 +76,12 @@ class Handle:
         bridge, facade = self._here()
         given = [_facades_of(one, depth=0) for one in args]
         named = {key: _facades_of(one) for key, one in kwargs.items()}
-        if name in ("work", "take") and own_bases(facade.__class__) & {"Queue", "TopicWatch"}:
+        if name in DRAINED and own_bases(facade.__class__) & {"Queue", "TopicWatch", "Client"}:
             sigterm.install()  # the loop's thread cannot install signal handlers
         if name in TAKE_WORK:
             given = [in_threads(one) for one in given]
-            if "fn" in named:
-                named["fn"] = in_threads(named["fn"])
+            for key in named.keys() & {"fn", "function"}:
+                named[key] = in_threads(named[key])
 
         async def call() -> tuple[Any, bool]:
             """Return the result, and whether the call can be repeated without side effects."""

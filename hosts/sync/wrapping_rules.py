@@ -9,7 +9,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import AsyncIterable, Awaitable, Callable
 from copy import copy
-from functools import lru_cache, update_wrapper
+from functools import lru_cache, partial, update_wrapper
 from typing import Any, Final
 
 from quorate.core.calls.retry import Retry
@@ -19,7 +19,7 @@ WITHOUT_COROUTINES: Final = frozenset(
     {"AgentProxy", "Asks", "Followed", "LocalLayer", "Partition", "Tells"}
 )
 """Facades that cannot be recognized by an `async def` method."""
-TAKE_WORK: Final = frozenset({"get_or_compute", "pipeline", "work"})
+TAKE_WORK: Final = frozenset({"get_or_compute", "pipeline", "shards", "singleton", "work"})
 """Methods that take user functions, which may block."""
 
 
@@ -51,8 +51,8 @@ class _InThread:
         update_wrapper(self, function, updated=())
         self._function = function
 
-    async def __call__(self, *args: Any) -> Any:
-        return await call_in_thread(self._function, *args)
+    async def __call__(self, *args: Any, **named: Any) -> Any:
+        return await call_in_thread(partial(self._function, **named), *args)
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, _InThread) and other._function == self._function

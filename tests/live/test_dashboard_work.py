@@ -156,7 +156,11 @@ async def locks_are_held(reader, a, client, start):
     start(hold(a.lock("catalogue", shared=True)))
     for one in (a, client):
         start(hold(one.election("scheduler").campaign("10.0.0.7:8000")))
+        start(one.singleton(ODD.replace("#", ""), asyncio.Event().wait))
+    start(a.shards("indexers", 12, lambda shard: None))
     await reader.presses("nav a", "Locks")
+    await reader.sees("#shards [data-key=indexers]", "runs 0–11")
+    await reader.sees("#shards tr:first-child [data-head=Members]", "standby")
     await reader.sees("#locks [data-key=rebuild-index]", f"lock{token}{ODD}")
     await reader.sees("#locks [data-key=rebuild-index] [data-head=Waiting]", "asked")
     await reader.sees("#locks [data-key=gpu]", "semaphore 3 of 3")

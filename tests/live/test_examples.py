@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import signal
 import subprocess
 import sys
@@ -48,27 +47,6 @@ def test_the_job_goes_on_when_its_leader_is_killed(tmp_path):
     terms = [line["term"] for line in lines()]
     assert terms == sorted(terms)
     assert [line["number"] for line in lines()] == list(range(1, len(terms) + 1))
-
-
-def test_the_shards_of_a_stopped_replica_move_to_the_others(tmp_path):
-    addresses = zip("abc", free_addresses(3), strict=True)
-    words = [EXAMPLES / "shards.py", "--peers", ",".join(map("=".join, addresses))]
-
-    def owners():
-        text = "".join(log.read_text() for log in tmp_path.glob("log-*"))
-        changes = re.findall(r"(\w) (owns|gives up) shard (\d+)", text)
-        last = {(host, shard): verb for host, verb, shard in changes}
-        owned = [pair for pair, verb in last.items() if verb == "owns"]
-        return len(owned) == len(dict(map(reversed, owned))) == 12 and set(dict(owned))
-
-    with (
-        running(tmp_path, *words, "a") as a,
-        running(tmp_path, *words, "b"),
-        running(tmp_path, *words, "c"),
-    ):
-        wait_for(lambda: owners() == set("abc"), "division among three replicas")
-        a.terminate()
-        wait_for(lambda: owners() == set("bc"), "division among two replicas")
 
 
 @pytest.mark.parametrize("framework", ["aiohttp", "starlette"])

@@ -26,6 +26,13 @@ PROGRAMS = 2
 AMOUNT, PER_S = 100, 1.0
 PARTIES = 3
 SLOTS = 2
+FAST_FAILOVER = {
+    "heartbeat_s": 0.05,
+    "election_min_s": 0.2,
+    "election_max_s": 0.4,
+    "timeout_s": 1.0,
+    "session_lease_s": 1.0,
+}
 
 
 class RepeatedCallSubject(Subject):
@@ -40,8 +47,7 @@ class RepeatedCallSubject(Subject):
         self._calm = False
 
     def settings(self) -> dict[str, Any]:
-        quick = {"heartbeat_s": 0.05, "election_min_s": 0.2, "election_max_s": 0.4}
-        return {**quick, "timeout_s": 1.0, "session_lease_s": 1.0}
+        return FAST_FAILOVER
 
     def on_process(self, machine: Machine) -> None:
         for _ in range(PROGRAMS):

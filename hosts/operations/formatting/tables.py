@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime as dt
 import json
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import groupby
 from typing import Any, cast
 
 from quorate.core.structures.text_table import table_lines
@@ -49,6 +50,8 @@ def status(body: Mapping[str, Any]) -> str:
         todo = f"; to finish the upgrade, {line(waits)}" if waits else ""
         lines.append(f"command version {body['command_version']}{todo}")
     lines.append(members(body.get("members", ()), body.get("leader")))
+    if body.get("shards"):
+        lines += ["", shards({"groups": body["shards"]})]
     if "health" in body:
         lines += ["", health(body["health"])]
     return "\n".join(lines)
@@ -99,6 +102,22 @@ def members(rows: Iterable[Mapping[str, Any]], leader: str | None = None) -> str
             for row in rows
         ),
     )
+
+
+def shards(body: Mapping[str, Any]) -> str:
+    """Format a line for each member of each singleton and group of shards."""
+    rows = [
+        (group["name"], group["count"], member["name"], _spans(member["shards"]) or "standby")
+        for group in body["groups"]
+        for member in group["members"]
+    ]
+    return table(("NAME", "SHARDS", "MEMBER", "RUNS"), rows) if rows else "no singletons or shards"
+
+
+def _spans(numbers: Sequence[int]) -> str:
+    """Format sorted numbers as "0-3, 7"."""
+    runs = ([n for _, n in run] for _, run in groupby(enumerate(numbers), lambda p: p[1] - p[0]))
+    return ", ".join(f"{run[0]}-{run[-1]}" if run[1:] else str(run[0]) for run in runs)
 
 
 def records(rows: Iterable[Mapping[str, Any]]) -> str:

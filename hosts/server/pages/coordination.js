@@ -81,7 +81,21 @@ function lockKind({ claimants: [{ slots }], holders }) {
     : ["semaphore", remark(`${holders.length}\u00a0of\u00a0${slots}`)];
 }
 
-function locksView(all, { prefix, after, elections }) {
+/** Sorted numbers as "0–3, 7". */
+const spans = numbers => numbers.map((number, at) => {
+  const continues = numbers[at - 1] == number - 1, goesOn = numbers[at + 1] == number + 1;
+  return continues ? (goesOn ? "" : `–${number}`) : `${at ? ", " : ""}${number}`;
+}).join("");
+
+function shardCells({ name, count, members }) {
+  const owned = members.reduce((sum, one) => sum + one.shards.length, 0);
+  const line = one => [claimantName(one),
+    remark(!one.shards.length ? "standby" : count == 1 ? "runs it" : `runs ${spans(one.shards)}`)];
+  return [name, count == 1 ? "singleton" : `${shown(count)} shards`,
+    claimantList(members, members.length, line), count - owned];
+}
+
+function locksView(all, { prefix, after, elections, shards }) {
   const listed = (kind, after) => paged(kind, { prefix, after, claimants: "true" });
   const nothing = prefix && `No name starts with “${prefix}”.`;
   return [
@@ -100,6 +114,12 @@ function locksView(all, { prefix, after, elections }) {
         nothing || example("No election has a leader. One appears here once a process campaigns in",
           'host.election("scheduler")'), "elections"),
       pager(page.after, "elections")])),
+    card("Singletons and shards", liveOrLast(paged("shards", { after: shards }), page => [
+      keyedTable(["Name", "Kind", "Members", "Unowned"],
+        page.groups.filter(one => one.name.startsWith(prefix ?? "")), one => one.name, shardCells,
+        nothing || example("No singleton or shard runs. One appears here during",
+          'await host.singleton("reports", refresh)'), "shards"),
+      pager(page.after, "shards")])),
   ];
 }
 

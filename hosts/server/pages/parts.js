@@ -124,7 +124,7 @@ function narrow(fields) {
 }
 
 /** Change a filter. A cursor is valid only with its filter, so the lists return to their start. */
-const refilter = fields => narrow({ after: "", elections: "", ...fields });
+const refilter = fields => narrow({ after: "", elections: "", shards: "", ...fields });
 
 function filter(label, id, choices) {
   const value = here()[id] ?? "", oninput = event => refilter({ [id]: event.target.value });

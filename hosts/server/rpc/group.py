@@ -33,7 +33,7 @@ from quorate.hosts.server.rpc.call import Call, checked
 from quorate.hosts.settings.roles import demand
 
 OTHERS: Final = (
-    *(ops.ELECTION_CAMPAIGN, ops.ELECTION_RESIGN, ops.ELECTION_PROCLAIM),
+    *(ops.ELECTION_CAMPAIGN, ops.ELECTION_RESIGN, ops.ELECTION_PROCLAIM, ops.SHARDS_EXCHANGE),
     *(ops.NAME_REGISTER, ops.NAME_UNREGISTER, ops.NAME_UPDATE_META),
     *(ops.PUT_CHUNK, ops.JOB_FINISH),
 )

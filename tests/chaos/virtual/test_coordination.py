@@ -17,7 +17,7 @@ from quorate.chaos.virtual.run import Run
 from quorate.core.errors import LockLost
 from quorate.hosts.queues.queue import Queue
 
-MUTANTS = virtual_mutants("limits", "barriers", "sharing", "fences")
+MUTANTS = virtual_mutants("limits", "barriers", "sharing", "fences", "shards")
 
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
 KINDS = [(kind,) for kind in USUAL] if SOAK else [("halves", "kill", "pause")]
@@ -26,8 +26,10 @@ KNOWN = {
     "barriers": "passed early",
     "sharing": "too many concurrent",
     "fences": "of a lost lock",
+    "shards": "two owners",
 }
 """A fragment of the finding."""
+OTHER_FINDINGS = {"shard-not-fenced": "former owner", "shards-not-rebalanced": "spread unevenly"}
 FIRST_SEEDS = {
     "limit-spent-in-a-cut": 8,
     "slice-not-confirmed": 3,
@@ -60,6 +62,13 @@ def test_no_write_of_a_lost_lock_is_applied_when_disks_are_lost_too(seed: int) -
     assert report.counts["writes"] > 10
 
 
+@pytest.mark.parametrize("seed", range(200 if SOAK else 3))
+def test_shards_have_one_owner_under_every_fault(seed: int) -> None:
+    options = draw(seed, ("shards",), all_kinds=True, per_s=1.0, hosts=(3, 5)[seed % 2])
+    report = Run(options, [SUBJECTS["shards"]]).run()
+    assert report.verdict == "held", report.findings
+
+
 def test_a_write_that_is_applied_and_reported_as_refused_is_found(monkeypatch) -> None:
     put = Queue.put
 
@@ -79,6 +88,7 @@ def test_the_mutant_is_found(plant: Mutant) -> None:
         options = draw(seed, (plant.subject,), seconds=3.0, hosts=3, **plant.world)
         with plant.injected():
             report = Run(options, [SUBJECTS[plant.subject]]).run()
-        if any(KNOWN[plant.subject] in finding for finding in report.findings):
+        fragment = OTHER_FINDINGS.get(plant.name, KNOWN[plant.subject])
+        if any(fragment in finding for finding in report.findings):
             return
     pytest.fail(f"it was not found in {SEEDS_MAX} seeds")

@@ -15,6 +15,7 @@ from quorate.core.group.admission import flow_of
 from quorate.core.machine import commands, ops
 from quorate.core.machine.agents import agent_commands as agents
 from quorate.core.machine.checks import _TXN_CHECKS, CHECKS
+from quorate.core.machine.downgrade import downgrade
 from quorate.core.machine.jobs import job_commands as jobs
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.request_ids import scope_of
@@ -96,6 +97,7 @@ ROWS = {
     **rows(9, commands.collect_tombstones(NS, []), **HOST_CONTROL),
     **rows(9, (ops.JOB_FINISH, "q", "j"), **CLIENT_CONTROL),
     **rows(10, commands.increment("k", 1, ns=NS), **CLIENT_DATA),
+    **rows(12, commands.shards_exchange("n", 1, 1), **CLIENT_CONTROL),
 }
 UNLESS_KEY = "; for a write of a key, add it to ops.KEY_WRITES instead"
 CLOSED_VERSION, CLOSED_COMMANDS = 11, 48
@@ -159,9 +161,9 @@ def gaps(row):
     if NS in example and client_may_propose(commands.txn([], [reserved]) if is_step else reserved):
         yield f"refuse reserved namespaces: {where}"
     # An unknown command stops an older member. An unknown step only fails its transaction.
-    is_newer = row.version > COMMAND_VERSION_MIN and not is_step
+    is_newer = ROWS[downgrade(example)[0]].version > COMMAND_VERSION_MIN and not is_step
     if is_newer and client_may_propose(command, row.version - 1):
-        yield f"raise Unsupported below version {row.version}: {where}"
+        yield f"downgrade it, or raise Unsupported below version {row.version}: {where}"
 
 
 @pytest.mark.parametrize("name", CODES)

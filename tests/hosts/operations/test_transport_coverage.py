@@ -42,7 +42,8 @@ NOT_OVER_HTTP = {
         "Host.store Host.session Agents.queue Agents.topic Runs.get"
     ),
     "It runs a function of the caller, and code is never sent to a host.": (
-        "Host.cache Host.pipeline Agents.pipeline KV.update Store.update Store.on_change Queue.work"
+        "Host.cache Host.pipeline Agents.pipeline KV.update Store.update Store.on_change "
+        "Queue.work Host.singleton Host.shards"
     ),
     "Its state belongs to a process that stays connected and renews a lease; use a client.": (
         "Host.lock Host.semaphore Host.barrier Host.election Host.limit Host.breaker "
