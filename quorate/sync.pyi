@@ -5,7 +5,7 @@
 
 import builtins
 from asyncio import AbstractEventLoop
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, ValuesView
 from collections.abc import Sequence as Sequence_
 from pathlib import Path
 from types import TracebackType
@@ -49,7 +49,6 @@ from quorate.core.coordination.holders import Holder
 from quorate.core.coordination.kv import Level
 from quorate.core.coordination.kv_results import Deleted, Receipt, Record, TxnResult
 from quorate.core.coordination.lease_validity import Leased
-from quorate.core.coordination.mirror import Followed
 from quorate.core.coordination.name_registry import Name
 from quorate.core.coordination.txn import Else, If, IsHeld, Then
 from quorate.core.errors import QuorateError
@@ -442,6 +441,7 @@ class Registry:
         value: Any,
         meta: Any = None,
         *,
+        check: Callable[[], object] | None = None,
         holder: str | None = None,
         timeout: float | None = None,
     ) -> Name: ...
@@ -1032,6 +1032,17 @@ class Watch(Generic[V]):
     def __iter__(self) -> Self: ...
     def __next__(self) -> Event[V]: ...
     def next(self, timeout: float | None = None) -> Event[V]: ...
+
+class Followed(Mapping[str, V]):
+    @property
+    def cursor(self) -> int: ...
+    @property
+    def age(self) -> float: ...
+    def changed(self, timeout: float | None = None) -> None: ...
+    def copy(self) -> dict[str, V]: ...
+    def items(self) -> ItemsView[str, V]: ...
+    def values(self) -> ValuesView[V]: ...
+    def close(self) -> None: ...
 
 class Lease:
     @property

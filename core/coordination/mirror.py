@@ -10,8 +10,9 @@ from __future__ import annotations
 import asyncio
 import threading
 import weakref
+from asyncio.events import _get_running_loop
 from bisect import bisect_left
-from collections.abc import Awaitable, Callable, ItemsView, Iterator, Mapping, ValuesView
+from collections.abc import Awaitable, Callable, Coroutine, ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
 from copy import copy, deepcopy
 from typing import Any, Final, NamedTuple, cast
@@ -23,11 +24,14 @@ from quorate.core.errors import (
     LimitExceeded,
     QuorateError,
     Stopped,
+    Timeout,
     Unavailable,
     UsageError,
 )
 from quorate.core.group.fingerprints import Attempt, attempting
 from quorate.core.group.large_values import Collected
+from quorate.core.group.signals import Signal
+from quorate.core.group.task_set import TaskSet
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.watch import Watch, as_type
 from quorate.core.machine.large_values import is_reference
@@ -37,6 +41,9 @@ from quorate.core.values.typed import V
 
 PAGE_KEYS: Final = 1000
 AGAIN_S: Final = 0.5
+CONFIRM_S: Final = 2.0
+"""How often a copy asks the group for its revision, which shows how old the copy is."""
+LAST_KEY: Final = "\U0010ffff"
 ReadPage = Callable[[str, int], Awaitable[Page[Any]]]
 """Takes (after, limit). Each row is a tuple that begins with a key and its value."""
 
@@ -50,7 +57,7 @@ class _Encoded(NamedTuple):
 class _Keeper:
     def __init__(self, transport: GroupTransport, read: ReadPage, kind: type[Any] | None) -> None:
         self.kind = kind
-        self._transport = transport
+        self.transport = transport
         self._loaded_in = transport.group_changes
         self._read = read
         self.lock = threading.Lock()
@@ -59,13 +66,21 @@ class _Keeper:
         self.ended: QuorateError | None = None
         self.rejection: ConfigError | None = None
         """Why the hosts reject the client's token or certificate. A successful load clears it."""
+        self.changes = 0
+        """How often the values have changed."""
+        self.changed = Signal(transport.own_loop.create_future)
+        self.current_at = 0.0
+        """The values have every change that was made before this monotonic time."""
+        self._idle_watch: Watch | None = None
+        """The watch, while all that it has delivered is applied."""
         self._page_ends: list[str] = []
         self._page_cursors: list[int] = []
         """The cursor of each page. A page already includes the changes before its cursor."""
 
     async def load(self) -> None:
         pages: list[Page[Any]] = []
-        after, limit, group_changes = "", PAGE_KEYS, self._transport.group_changes
+        after, limit, group_changes = "", PAGE_KEYS, self.transport.group_changes
+        began = self.transport.clock.monotonic()
         while after is not None:
             try:
                 with attempting(Attempt()):  # in a run's body, a replay would get old pages
@@ -77,19 +92,40 @@ class _Keeper:
                 limit //= 10
         self._page_ends = [page.after for page in pages if page.after is not None]
         self._page_cursors = [page.cursor for page in pages]
-        self.values = {
-            key: self._converted(key, value) for page in pages for key, value, *_ in page
-        }
+        values = {key: self._converted(key, value) for page in pages for key, value, *_ in page}
+        with self.lock:
+            self.values = values
+            self.changes += 1
         self.cursor, self._loaded_in = pages[0].cursor, group_changes
+        self.current_at = began
+        self.changed.notify()
+
+    async def confirm(self) -> None:
+        """Advance `current_at` whenever the copy has reached a revision of a linearizable read."""
+        while True:
+            await asyncio.sleep(CONFIRM_S)
+            began = self.transport.clock.monotonic()
+            with suppress(QuorateError), attempting(Attempt()):
+                wanted = (await self._read(LAST_KEY, 1)).cursor
+                while self.current_at < began:
+                    if (self._idle_watch or self).cursor >= wanted:
+                        self.current_at = began
+                    else:
+                        await asyncio.sleep(AGAIN_S)
 
     async def keep(self, what: str, watch: Callable[[int], Watch]) -> None:
-        error_log = self._transport.error_log
+        error_log = self.transport.error_log
         try:
             while True:
                 with suppress(Compacted, Collected, ConfigError, Unavailable):
                     changes = watch(self.cursor)
-                    while not self.rejection and self._loaded_in == self._transport.group_changes:
-                        await self._load_and_apply(await changes.take_page())
+                    while not self.rejection and self._loaded_in == self.transport.group_changes:
+                        self._idle_watch = changes
+                        try:
+                            events = await changes.take_page()
+                        finally:
+                            self._idle_watch = None
+                        await self._load_and_apply(events)
                         self.cursor = changes.cursor
                 try:
                     await self.load()
@@ -105,12 +141,14 @@ class _Keeper:
         except QuorateError as error:
             self.ended = error
         finally:
+            self.ended = self.ended or Stopped("this copy is no longer updated")
+            self.changed.notify()
             error_log.succeeded(what)
 
     async def _load_and_apply(self, events: list[Event]) -> None:
         """Apply a page of events. Of each key, only the last value is loaded."""
         if any(event.value and is_reference(event.value) for event in events):
-            load, last = self._transport.large.load, {event.key: event for event in events}
+            load, last = self.transport.large.load, {event.key: event for event in events}
             events = [
                 one._replace(value=one.value and await load(one.value)) for one in last.values()
             ]
@@ -129,6 +167,8 @@ class _Keeper:
                     self.values.pop(event.key, None)
                 else:
                     self.values[event.key] = value
+            self.changes += bool(changes)
+        self.changed.notify()
 
     def _converted(self, key: str, value: object) -> object:
         if self.kind is None and isinstance(value, list | dict):
@@ -137,6 +177,12 @@ class _Keeper:
             return value if self.kind is None else as_type(value, self.kind, key)
         except UsageError as error:  # for the readers of this key; the updates must go on
             return copy(error)  # without the traceback, which holds the whole page
+
+
+def reader() -> object:
+    """Return the calling task, or else the calling thread."""
+    loop = _get_running_loop()
+    return (loop and asyncio.current_task(loop)) or threading.current_thread()
 
 
 class Followed(Mapping[str, V]):
@@ -155,6 +201,8 @@ class Followed(Mapping[str, V]):
     def __init__(self, keeper: _Keeper, stop: Callable[[], None]) -> None:
         self._keeper = keeper
         self._stop = weakref.finalize(self, stop)
+        self._seen = weakref.WeakKeyDictionary[object, int]()
+        """By `reader`, the number of changes at its first read or its last `changed`."""
 
     @property
     def cursor(self) -> int:
@@ -163,9 +211,47 @@ class Followed(Mapping[str, V]):
         """
         return self._keeper.cursor
 
+    @property
+    def age(self) -> float:
+        """Seconds since the mapping was last known to have every change.
+
+        It stays below about 5 while the cluster is reachable, and grows while it is not.
+        """
+        return self._keeper.transport.clock.monotonic() - self._keeper.current_at
+
+    def changed(self, timeout: float | None = None) -> Coroutine[Any, Any, None]:
+        """Wait until the mapping has changed, also if that happened while the caller was busy.
+
+        Each task or thread counts from its last `changed()`, or else from its first read. Several
+        changes can end one wait, and so can a reload after an outage.
+
+        Args:
+            timeout: Seconds to wait. By default there is no limit.
+
+        Raises:
+            Timeout: Nothing changed in time.
+            Stopped: The mapping, its host or its client was closed.
+        """
+        return self._wait(reader(), timeout)  # not async, because another task may await it
+
+    async def _wait(self, reader: object, timeout: float | None) -> None:
+        keeper = self._keeper
+        with keeper.lock:
+            seen = self._seen.setdefault(reader, keeper.changes)
+        try:
+            async with asyncio.timeout(timeout and keeper.transport.seconds(timeout)):
+                while keeper.changes == seen and not keeper.ended:
+                    await keeper.changed.wait()
+        except TimeoutError:
+            raise Timeout(f"nothing changed within {timeout:g} s") from None
+        if keeper.ended:
+            raise copy(keeper.ended)
+        self._seen[reader] = keeper.changes
+
     def _values(self) -> dict[str, Any]:
         if error := self._keeper.ended or self._keeper.rejection:
             raise copy(error)
+        self._seen.setdefault(reader(), self._keeper.changes)
         return self._keeper.values
 
     def _own_copy(self, value: V) -> V:
@@ -238,13 +324,15 @@ async def follow(
     keeper = _Keeper(transport, read, kind)
     await keeper.load()
     what = f"the reload of {method}({prefix!r:.60})"
-    task = transport.own_loop.create_task(keeper.keep(what, watch), method)
+    tasks = TaskSet(transport.own_loop, method)
+    tasks.spawn(keeper.keep(what, watch)).add_done_callback(lambda _: tasks.cancel())
+    tasks.spawn(keeper.confirm())
 
     def stop() -> None:
         with suppress(RuntimeError):  # the loop is closed
             if transport.own_loop.is_free():
-                task.cancel()
+                tasks.cancel()
             else:
-                task.get_loop().call_soon_threadsafe(task.cancel)
+                transport.own_loop.loop.call_soon_threadsafe(tasks.cancel)
 
     return Followed(keeper, stop)

@@ -14,7 +14,7 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import batched
@@ -44,6 +44,7 @@ from quorate.core.telemetry.error_logging import log
 HOLDERS: Final = "quorate-holders"
 """Maps a keeper's lease to its identity. Clients write to it, so the namespace is not reserved."""
 RETRY_S: Final = 0.5
+HEALTH_CHECK_S: Final = 1.0
 COMMAND_OVERHEAD_BYTES: Final = 16
 CHECKED_NAMES_MAX: Final = 100
 """How many names are checked at a time."""
@@ -90,6 +91,8 @@ class NameKeeper:
         self._lease: Lease | None = None
         self._renewal: asyncio.Task[Lease] | None = None
         self._task: asyncio.Task[None] | None = None
+        self._monitor: asyncio.Task[None] | None = None
+        self._is_healthy = True
         self._watched_prefix: str | None = None
         self._first: asyncio.Future[Registration] = group.own_loop.loop.create_future()
         self._obstacle: QuorateError = Timeout("the name was not registered in time")
@@ -135,7 +138,7 @@ class NameKeeper:
 
     def close(self) -> None:
         """Stop keeping the names, and end the lease in the background with what remains on it."""
-        tasks, self._task = (self._task, self._renewal), None
+        tasks, self._task = (self._task, self._renewal, self._monitor), None
         for task in filter(None, tasks):
             task.cancel()
         self._drop(self._lease)
@@ -191,6 +194,33 @@ class NameKeeper:
             if not done or (task.done() and not task.cancelled()):
                 raise self._obstacle
         return self._first.result()
+
+    # --- the health check -------------------------------------------------------------------------
+
+    def monitor(self, name: str, check: Callable[[], Awaitable[object]]) -> None:
+        """Bind the names only while `check` passes."""
+        self._is_healthy = False
+        self._monitor = self._leases.keepers.spawn(self._run_checks(name, check))
+
+    async def _run_checks(self, name: str, check: Callable[[], Awaitable[object]]) -> None:
+        call_context.set(None)  # the task outlives the turn or step that started it
+        seconds = self._group.seconds(None)
+        while True:
+            checking = self._leases.keepers.spawn(_why_failed(check))
+            try:
+                await asyncio.wait([checking], timeout=seconds)
+                why = checking.result() if checking.done() else f"took more than {seconds:g} s"
+            finally:
+                checking.cancel()
+            if why:
+                self._obstacle = Timeout(f"the health check of the name {name!r} {why}")
+            if self._is_healthy == bool(why):
+                if why:
+                    log.warning("%s, so the name is not listed until it passes", self._obstacle)
+                self._is_healthy = not why
+                self._restart()
+            await asyncio.wait([checking])  # a check that hangs in a thread must not pile up
+            await asyncio.sleep(HEALTH_CHECK_S)
 
     # --- the background task ----------------------------------------------------------------------
 
@@ -269,8 +299,13 @@ class NameKeeper:
         is_bound = binding is not None and binding.lease == lease.id
         if binding is not None and is_bound:
             kept.binding = binding  # so that `update_meta` outlasts this binding
-        elif kept.is_wanted:
+        elif kept.is_wanted and self._is_healthy:
             is_bound = await self._bind(kept, lease)
+        if kept.is_wanted and not self._is_healthy:
+            kept.binding = kept.binding._replace(lease=0)  # it is not lost, but withdrawn
+            if is_bound:
+                await self._propose(commands.name_unregister(name, kept.binding.epoch), None)
+            return
         if is_bound and kept.is_wanted:
             kept.first_epoch = kept.first_epoch or kept.binding.epoch
             resolve(self._first, kept.binding)
@@ -303,3 +338,12 @@ class NameKeeper:
     async def _propose(self, command: commands.Command, timeout: float | None) -> Any:
         size_bytes = sum(len(part) for part in command if isinstance(part, str | bytes))
         return (await self._group.propose(command, size_bytes + COMMAND_OVERHEAD_BYTES, timeout))[2]
+
+
+async def _why_failed(check: Callable[[], Awaitable[object]]) -> str:
+    """Run a health check, and return "" if it passes."""
+    try:
+        result = await check()
+        return "" if result is None or result else f"returned {result!r:.60}"
+    except (Exception, SystemExit, asyncio.CancelledError) as error:
+        return f"raised {error!r:.200}"

@@ -6,6 +6,8 @@ unregisters with its epoch cannot remove a later binding of the same name.
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, NamedTuple
 from weakref import WeakValueDictionary
 
@@ -81,7 +83,15 @@ class Registry:
         ```
     """
 
-    def __init__(self, group: GroupTransport, leases: Leases, holder: str | None = None) -> None:
+    def __init__(
+        self,
+        group: GroupTransport,
+        leases: Leases,
+        call: Callable[[Callable[[], object]], Awaitable[object]],
+        holder: str | None = None,
+    ) -> None:
+        """`call` runs a program's function, which may block."""
+        self._call = call
         self._group = group
         self._leases = leases
         self._holder = holder
@@ -96,6 +106,7 @@ class Registry:
         value: Any,
         meta: Any = None,
         *,
+        check: Callable[[], object] | None = None,
         holder: str | None = None,
         timeout: float | None = None,
     ) -> Name:
@@ -109,6 +120,8 @@ class Registry:
             name: The name to register.
             value: Any supported value, such as an address.
             meta: Metadata, which `update_meta` can change later.
+            check: A health check, async or plain, which is called every second. The name is bound
+                only while it passes, by returning None or a true value within the default timeout.
             holder: An identity that only this process and its restarts use, such as a pod's name.
                 The call takes the name over from an earlier process with the same identity. A host
                 has one by default. A client without one waits for the earlier lease to expire.
@@ -120,11 +133,14 @@ class Registry:
 
         Raises:
             NameTaken: A different holder still has the name after `timeout`.
-            UsageError: This host or client already keeps the name.
+            Timeout: `check` has not passed within `timeout`.
+            UsageError: This host or client already keeps the name, or `check` is not callable.
             Unavailable: The cluster did not confirm the registration in time.
         """
         if check_text(name, "a name") in self._keepers and self._keepers[name].names:
             raise UsageError(f"this process already keeps the name {name!r}: unregister it first")
+        if check is not None and not callable(check):
+            raise UsageError(f"check= takes a function, not {check!r:.60}")
         holder = self._holder if holder is None else check_text(holder, "a holder")
         seconds = self._group.seconds(timeout)
         if timeout is None:
@@ -132,6 +148,8 @@ class Registry:
         unbound = Registration(name, 0, 0, codec.encode_value(value), _encode_meta(meta), 0)
         keeper = NameKeeper(self._group, self._leases, holder, self._own_leases, insists=True)
         keeper.add(unbound)
+        if check is not None:
+            keeper.monitor(name, partial(self._call, check))
         self._keepers[name] = keeper
         try:
             return name_of(await keeper.wait_registered(seconds))

@@ -39,7 +39,7 @@ from quorate.core.system.fence import Grant, add_grant
 from quorate.core.system.tasks import cancel_and_wait, end_tasks, resolve, start_task
 from quorate.core.values import codec
 from quorate.hosts.agents.model.departure import CLEAN_UP_S
-from quorate.hosts.user_code.call_user_code import abandoned_threads, call_function, call_in_task
+from quorate.hosts.user_code.call_user_code import call_to_end
 
 if TYPE_CHECKING:
     from quorate.hosts.queues.workers import Workers
@@ -314,17 +314,13 @@ class _Member:
             await asyncio.sleep(wait_s)
 
     async def _call(self, shard: _Shard) -> BaseException | None:
-        """Return the function's error. A cancelled call ends only when its thread has ended."""
+        """Return the function's error."""
         plan, given = self._plan, {"token": shard.token, "stop": shard.stop}
         function = partial(plan.function, **{name: given[name] for name in plan.parameters})
-        args = () if plan.is_singleton else (shard.number,)
-        with abandoned_threads() as threads:
-            try:
-                await call_in_task(call_function, function, *args)
-            except (Exception, SystemExit, asyncio.CancelledError) as error:
-                if threads:
-                    await asyncio.wait(threads)
-                return error
+        try:
+            await call_to_end(function, *(() if plan.is_singleton else (shard.number,)))
+        except (Exception, SystemExit, asyncio.CancelledError) as error:
+            return error
         return None
 
 

@@ -31,6 +31,7 @@ from quorate.hosts.client.topics import RemoteTopicService
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.operations import table as table
 from quorate.hosts.runs.runs import Runs
+from quorate.hosts.user_code.call_user_code import call_to_end
 
 GIVE_UP_S: Final = 2.0
 """The time limit for revoking leases at shutdown. Leases that are not revoked expire."""
@@ -43,7 +44,7 @@ class ClientServices:
         link = self._link = transport.link
         self.leases = Leases(transport, session_ttl_s=ttl_s)
         link.holds_lease_under = self.leases.holds_shorter_than
-        self.registry = Registry(transport, self.leases)
+        self.registry = Registry(transport, self.leases, call_to_end)
         # Each claim has its own lease. After a failover, the old host may submit an acquire after
         # the new host has submitted the release. Only ending the lease then frees the lock.
         process = process_name()

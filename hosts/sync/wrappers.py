@@ -20,7 +20,7 @@ from typing import Any, Self, cast
 from quorate.core.calls.pagination import Page
 from quorate.core.calls.public_api import internal_names
 from quorate.core.coordination.guards.limit import Budget
-from quorate.core.coordination.mirror import Followed
+from quorate.core.coordination.mirror import Followed, reader
 from quorate.core.errors import Timeout, UsageError
 from quorate.core.system.tasks import shield
 from quorate.hosts.queues import sigterm
@@ -80,7 +80,7 @@ class Handle:
             sigterm.install()  # the loop's thread cannot install signal handlers
         if name in TAKE_WORK:
             given = [in_threads(one) for one in given]
-            for key in named.keys() & {"fn", "function"}:
+            for key in named.keys() & {"check", "fn", "function"}:
                 named[key] = in_threads(named[key])
 
         async def call() -> tuple[Any, bool]:
@@ -268,6 +268,13 @@ class _Copy(Mapping[str, Any], Handle):
 
     def __len__(self) -> int:
         return len(self._here()[1])
+
+    def changed(self, timeout: float | None = None) -> None:
+        bridge, facade = self._here()
+        bridge.run(partial(facade._wait, reader(), timeout))
+
+    def copy(self) -> Any:
+        return self._here()[1].copy()
 
     def items(self) -> Any:
         return self._here()[1].items()

@@ -19,7 +19,9 @@ WITHOUT_COROUTINES: Final = frozenset(
     {"AgentProxy", "Asks", "Followed", "LocalLayer", "Partition", "Tells"}
 )
 """Facades that cannot be recognized by an `async def` method."""
-TAKE_WORK: Final = frozenset({"get_or_compute", "pipeline", "shards", "singleton", "work"})
+TAKE_WORK: Final = frozenset(
+    {"get_or_compute", "keep_registered", "pipeline", "shards", "singleton", "work"}
+)
 """Methods that take user functions, which may block."""
 
 

@@ -119,6 +119,17 @@ async def call_in_task[T](fn: Callable[..., Awaitable[T]], *args: Any) -> T:
     raise cast(BaseException, outcomes.pop()[1])  # a local variable would form a reference cycle
 
 
+async def call_to_end(fn: Callable[..., Any], *args: Any) -> Any:
+    """Like `call_function` in a task of its own, but a first cancellation waits for its thread."""
+    with abandoned_threads() as threads:
+        try:
+            return await call_in_task(call_function, fn, *args)
+        except asyncio.CancelledError:
+            if threads:
+                await asyncio.wait(threads)
+            raise
+
+
 def failed(error: BaseException) -> Outcome:
     """Return the outcome of a call that raised `error`, in a form that another task can raise."""
     return None, _replaced(error) if isinstance(error, GeneratorExit) else error

@@ -87,6 +87,7 @@ from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.maintenance import Maintenance
 from quorate.hosts.settings.config import Settings
 from quorate.hosts.topics.topics import Topics
+from quorate.hosts.user_code.call_user_code import call_to_end
 
 log = logging.getLogger("quorate")
 
@@ -173,7 +174,7 @@ class Runtime(Hooks):
         self.claims = Claims(self.group, self.leases, name=host_id)
         self.guards = Guards(self.group, self.leases)
         self.kv = KV(self.group)
-        self.registry = Registry(self.group, self.leases, holder=f"host {host_id}")
+        self.registry = Registry(self.group, self.leases, call_to_end, holder=f"host {host_id}")
         self.digests = DigestExchange(
             self.group,
             send=self.mesh.send,

@@ -66,7 +66,7 @@ class MiniHost:
         self.leases = Leases(self.group, session_ttl_s=5.0)
         self.claims = Claims(self.group, self.leases)
         self.kv = KV(self.group)
-        self.registry = Registry(self.group, self.leases)
+        self.registry = Registry(self.group, self.leases, lambda check: check())
         self.digests = DigestExchange(
             self.group,
             send=self._send,

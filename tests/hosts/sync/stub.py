@@ -35,7 +35,6 @@ class _Stream[T](Iterator[T], Protocol):
 """
 DUNDERS = {f"__a{name}__": f"__{name}__" for name in ("enter", "exit", "iter", "next")}
 KEPT = {
-    "quorate.core.coordination.mirror.Followed",
     "quorate.hosts.agents.model.hooks.AgentHooks",
     "quorate.hosts.queues.handler_runner.Stage",
 }
@@ -118,6 +117,8 @@ class Stub(ast.NodeTransformer):
         if ast.unparse(node.value) == "AsyncGenerator":
             first = getattr(node.slice, "elts", [node.slice])[0]
             return parsed(f"Iterator[{ast.unparse(self.visit(first))}]")
+        if ast.unparse(node.value) == "Coroutine":
+            return self.visit(node.slice.elts[-1])
         if ast.unparse(node.value) in ("Awaitable", "MaybeAwaitable"):  # of work or an agent call
             return self.visit(node.slice) if self.takes_work else parsed("Any")
         return self.generic_visit(node)
@@ -178,7 +179,8 @@ class Stub(ast.NodeTransformer):
             if is_typeddict(cls):
                 bases = [*(ast.unparse(self.visit(one)) for one in node.bases), "total=False"]
             elif part is cls:
-                generic = (one for one in node.bases if ast.unparse(one).startswith("Generic"))
+                kept = "Generic", "Mapping"
+                generic = (one for one in node.bases if ast.unparse(one).startswith(kept))
                 bases += [ast.unparse(self.visit(one)) for one in generic]
             members, overloaded = list(self.members(node)), set()
             for name, one in members:
