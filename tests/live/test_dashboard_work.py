@@ -159,7 +159,7 @@ async def locks_are_held(reader, a, client, start):
         start(one.singleton(ODD.replace("#", ""), asyncio.Event().wait))
     start(a.shards("indexers", 12, lambda shard: None))
     await reader.presses("nav a", "Locks")
-    await reader.sees("#shards [data-key=indexers]", "runs 0–11")
+    await reader.sees("#shards [data-key=indexers]", "runs 0\N{EN DASH}11")
     await reader.sees("#shards tr:first-child [data-head=Members]", "standby")
     await reader.sees("#locks [data-key=rebuild-index]", f"lock{token}{ODD}")
     await reader.sees("#locks [data-key=rebuild-index] [data-head=Waiting]", "asked")
