@@ -17,7 +17,7 @@ from contextlib import suppress
 from typing import Any, Final, Protocol
 
 from quorate.core.calls.retry import Backoff
-from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError
+from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError, Unsupported
 from quorate.core.group.signals import Signal
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.machine import commands, results
@@ -236,6 +236,15 @@ class CommandVersions:
             fences = ()
         version = max(self._batch_version, version)
         return commands.encode_batch(session, ack_low, batch, version, fences)
+
+
+def check_upgraded(machine: Machine, what: str) -> None:
+    """Raise `Unsupported` for `what` while a member may run the previous release."""
+    if machine.command_version < SAFE_DEFAULTS_VERSION:
+        raise Unsupported(
+            f"{what} needs command version {SAFE_DEFAULTS_VERSION}, but the cluster uses "
+            f"{machine.command_version}: upgrade every host, and run `quorate upgrade finalize`"
+        )
 
 
 def why_too_old(peer: str, about: PeerMetadata) -> str:

@@ -27,7 +27,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group import wait_queue
 from quorate.core.group.cluster_time import ASK_TIME, ClusterTime, ClusterTimers
-from quorate.core.group.command_versions import CommandVersions
+from quorate.core.group.command_versions import CommandVersions, check_upgraded
 from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.disk_full_results import RemoteResults
@@ -233,6 +233,11 @@ class Group:
     def _may_be_repeat(self, command: Command) -> bool:
         """Return whether to ask the group for the first result of a write whose lock is lost."""
         return self.machine.command_version >= SAFE_DEFAULTS_VERSION and is_repeatable(command)
+
+    async def require_version(self, what: str, timeout: float | None) -> None:
+        """Raise `Unsupported` for `what` unless the group has left the previous release."""
+        if self.machine.command_version < SAFE_DEFAULTS_VERSION:  # this host may only be behind
+            check_upgraded(await self.read_point("linearizable", timeout), what)
 
     async def read_point(self, level: str, timeout: float | None) -> Machine:
         """Return the state machine once it can serve a read at this level.

@@ -148,6 +148,11 @@ def owner_of(chance: bytes, slots: int, since: float, name: str) -> bytes:
     return _HEAD.pack(_MARK, chance, slots, since) + name.encode()
 
 
+def chance_of(owner: bytes) -> bytes:
+    """Return the random part of an owner."""
+    return owner.removeprefix(_MARK)[:CHANCE_BYTES]
+
+
 def decode_owner(owner: bytes) -> tuple[int, float, str]:
     """Decode an owner into (slots, since, name)."""
     if len(owner) < _HEAD.size or not owner.startswith(_MARK):

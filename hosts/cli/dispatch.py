@@ -24,6 +24,10 @@ async def run(args: argparse.Namespace) -> int:
     if ca == "" and token:
         echo("quorate: QUORATE_CA is empty, so only https:// addresses use TLS", error=True)
     ca = args.ca or (checked_path(ca, "QUORATE_CA") if ca else None)
+    if args.command == "lock":
+        from quorate.hosts.cli import lock
+
+        return await lock.run(args, address, token, ca)
     async with AdminClient(address, token, args.timeout, ca) as client:
         if args.command == "chat":
             from quorate.hosts.cli import chat

@@ -21,7 +21,7 @@ from quorate.hosts.operations.formatting.escaping import echo, json_text
 from quorate.hosts.operations.problems import problem as problem_of
 
 INTERRUPTED = 130
-WITH_LOOP = ("backup", "chat", "recover", "restore")
+WITH_LOOP = ("backup", "chat", "lock", "recover", "restore")
 """Commands that need an event loop. The others start without asyncio; see `blocking.py`."""
 
 

@@ -23,9 +23,11 @@ ADMIN_DEFAULT = "127.0.0.1:7501"
 
 GROUPS = {
     "set up a cluster": "demo host certs",
-    "read and write data": "kv store topic",
+    "read and write data": "kv txn store topic",
     "run agents and work": "agent chat run queue",
-    "coordinate processes": "names whereis register unregister locks elections lease limit breaker",
+    "coordinate processes": (
+        "names whereis register unregister lock locks elections lease limit breaker"
+    ),
     "monitor and diagnose": "health status statistics clients reachability partition check",
     "maintain the cluster": "member hosts transfer upgrade disk",
     "back up and recover": "backup restore resume recover snapshot snapshots",
@@ -83,7 +85,8 @@ def _columns() -> int:
 
 def parse(words: Sequence[str]) -> argparse.Namespace:
     """Parse a command line. Raises `SystemExit`, as argparse does."""
-    words = [*ALSO_SPELT.get(tuple(words[:2]), words[:2]), *words[2:]]
+    if not ("--" in words and words[0] == "lock"):  # A lock may be called "list".
+        words = [*ALSO_SPELT.get(tuple(words[:2]), words[:2]), *words[2:]]
     return build(*words[:2]).parse_args(words)
 
 

@@ -12,6 +12,7 @@ from msgspec import UNSET, Struct, UnsetType, structs
 
 from quorate.core.errors import CompareFailed, NotFound, UsageError
 from quorate.hosts.operations.call import Call
+from quorate.hosts.operations.fencing import FENCE_ARGUMENTS, Fenced, fence_of
 from quorate.hosts.operations.fields import (
     BODY,
     LIST_ITEMS_MAX,
@@ -40,6 +41,7 @@ KEY = "/v1/kv/{key+}"
 ROW_FIELDS_BYTES: Final = 51
 """What the numbers and the framing of a record add to the size of a page."""
 
+Key = Annotated[str, "The key, which may contain slashes"]
 Prefix = Annotated[str, "Only keys that start with this"]
 Level = Annotated[
     Literal["linearizable", "local"], "A local read returns immediately but may be stale"
@@ -59,7 +61,7 @@ IfNoneMatch = Annotated[
 
 
 class OneKey(Struct):
-    key: Annotated[str, "The key, which may contain slashes"]
+    key: Key
 
 
 class GetKey(OneKey):
@@ -68,7 +70,11 @@ class GetKey(OneKey):
     if_none_match: IfNoneMatch = None
 
 
-class PutKey(OneKey):
+class WriteKey(Fenced):
+    key: Key
+
+
+class PutKey(WriteKey):
     value: Annotated[Value, BODY, RAW]
     ttl: Annotated[Seconds | None, "Delete the key after this many seconds", QUERY] = None
     version: IfVersion = None
@@ -77,7 +83,7 @@ class PutKey(OneKey):
     if_none_match: IfNoneMatch = None
 
 
-class DeleteKey(OneKey):
+class DeleteKey(WriteKey):
     version: IfVersion = None
     revision: IfRevision = None
     if_match: IfMatch = None
@@ -133,7 +139,7 @@ class Conflict(Struct, frozen=True):
         return f"{self.key!r}: wanted {self.wanted}, found {found}"
 
 
-def _shown(record: kv.Record) -> Record:
+def shown(record: kv.Record) -> Record:
     lease = str(record.lease) if record.lease else UNSET
     return Record(
         record.key, record.value, record.version, record.revision, record.created_revision, lease
@@ -145,7 +151,7 @@ async def read(call: Call, request: GetKey) -> Record:
     found = await call.host.kv.get_record(request.key, level=request.level, timeout=call.timeout)
     if found is None:
         raise NotFound(f"no key {request.key!r}")
-    return _shown(found)
+    return shown(found)
 
 
 def with_source(record: Record, call: Call, request: GetKey) -> Record:
@@ -156,15 +162,16 @@ def with_source(record: Record, call: Call, request: GetKey) -> Record:
 async def write(call: Call, request: PutKey | DeleteKey, wanted: Conditions) -> Receipt | Conflict:
     """Write or delete a key if the conditions hold."""
     store, key = call.host.kv, request.key
-    if wanted != Conditions(None, None):
-        done = await _write_if(call, request, wanted)
-    elif isinstance(request, PutKey):
-        done = await store.put(key, request.value, ttl=request.ttl, **call.change)
-    else:
-        done = await store.delete(key, **call.change)
+    with await fence_of(call, request):
+        if wanted != Conditions(None, None):
+            done = await _write_if(call, request, wanted)
+        elif isinstance(request, PutKey):
+            done = await store.put(key, request.value, ttl=request.ttl, **call.change)
+        else:
+            done = await store.delete(key, **call.change)
     if done is None:
         found = await store.get_record(key, level="local", timeout=call.timeout)
-        return Conflict(key, str(wanted), None if found is None else _shown(found))
+        return Conflict(key, str(wanted), None if found is None else shown(found))
     return Receipt(key, done.revision, done.term, done.index)
 
 
@@ -248,6 +255,7 @@ RECEIPT_TEXT = "revision {revision}  term {term}  index {index}"
         "--text",
         Argument("--ttl", metavar="SECONDS"),
         (*IF_ARGUMENTS, IF_ABSENT),
+        *FENCE_ARGUMENTS,
         "--request-id",
         about="write a key",
         show=RECEIPT_TEXT,
@@ -270,7 +278,13 @@ async def put(call: Call, request: PutKey) -> Receipt:
     python="KV.delete",
     client="group.propose",
     command=Command(
-        "kv del", "key", IF_ARGUMENTS, "--request-id", about="delete a key", show=RECEIPT_TEXT
+        "kv del",
+        "key",
+        IF_ARGUMENTS,
+        *FENCE_ARGUMENTS,
+        "--request-id",
+        about="delete a key",
+        show=RECEIPT_TEXT,
     ),
     http="kv:write",
 )
@@ -336,7 +350,7 @@ async def list_keys(call: Call, request: ListKeys) -> Records:
     group = call.host.runtime.group
     page = await group.read(request.level, call.timeout, read_page)
     (_, more), rows = await group.large.current(page, lambda page: page[0], call.timeout, read_page)
-    records = list(map(_shown, records_of(rows)))
+    records = list(map(shown, records_of(rows)))
     return Records(records, **cursor(records[-1].key if more else None))
 
 
@@ -377,7 +391,7 @@ async def get_many(call: Call, request: GetKeys) -> Found:
     _, rows = await group.large.current(
         found, large_values.all_fitting, call.timeout, Machine.kv_many, *args
     )
-    return Found([_shown(record_of(row)) for row in rows])
+    return Found([shown(record_of(row)) for row in rows])
 
 
 class WatchKeys(Struct):

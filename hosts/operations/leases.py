@@ -1,4 +1,4 @@
-"""Leases that the caller renews, with which a program that uses only HTTP owns names and agents.
+"""Leases that the caller renews, with which a program owns locks, names and agents over HTTP.
 
 Unlike a lease from `host.leases.grant`, such a lease is not renewed by the host.
 """
@@ -54,11 +54,12 @@ def check_leases(role: Role, host: Host, leases: Container[int]) -> None:
                 demand("operate", role, "changing the lease of a host")
 
 
-def _lease_id(call: Call, request: OneLease) -> int:
-    if not re.fullmatch("[0-9]{1,19}", request.lease):
-        raise UsageError(f"lease {request.lease!r:.60}: expected an ID returned by POST /v1/leases")
-    check_leases(call.role, call.host, [int(request.lease)])
-    return int(request.lease)
+def lease_id(call: Call, text: str) -> int:
+    """Parse the ID of a lease that the caller's role may change."""
+    if not re.fullmatch("[0-9]{1,19}", text):
+        raise UsageError(f"lease {text!r:.60}: expected an ID returned by POST /v1/leases")
+    check_leases(call.role, call.host, [int(text)])
+    return int(text)
 
 
 async def propose(call: Call, scope: str, command: commands.Command) -> list[Any]:
@@ -77,7 +78,7 @@ async def propose(call: Call, scope: str, command: commands.Command) -> list[Any
     statuses=(201,),
 )
 async def grant(call: Call, request: Grant) -> Lease:
-    """Grant a lease with which a client can own names and agents.
+    """Grant a lease with which a client can own locks, names, keys and agents.
 
     The caller must renew the lease within every `ttl` seconds. The `ttl` is at most one week.
     """
@@ -106,7 +107,7 @@ async def keep(call: Call, request: OneLease) -> Lease:
 
     This restarts its TTL. Returns 404 if the lease has ended.
     """
-    lease = _lease_id(call, request)
+    lease = lease_id(call, request.lease)
     if not await call.host.leases.keep(lease, call.timeout):
         raise NotFound(f"lease {lease} is gone")
     return Lease(str(lease))
@@ -128,7 +129,7 @@ async def revoke(call: Call, request: OneLease) -> Revoked:
     from quorate.core.coordination.leases import THING
     from quorate.core.machine import commands, results
 
-    lease = _lease_id(call, request)
+    lease = lease_id(call, request.lease)
     command = commands.lease_revoke(lease, by_holder=False)
     result = await propose(call, f"{THING}\0{lease}", command)
     results.raise_for(result, f"lease {lease}")

@@ -25,7 +25,7 @@ WAITING = frozenset({"timeout", "wait_for", "durable"})
 
 APPLICATION_RESOURCES = (
     *("kv", "leases", "group", "store", "stores", "agents", "run", "runs", "queues", "jobs"),
-    *("topic", "topics", "limits", "breakers", "names"),
+    *("topic", "topics", "limits", "breakers", "names", "locks", "elections"),
 )
 """The first words of the operations and client calls that leave the cluster itself unchanged."""
 

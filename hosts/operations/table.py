@@ -21,16 +21,18 @@ WIRE_PREFIX: Final = "api."
 RESOURCES: Final = (
     *("health", "cluster", "clients", "members", "snapshots", "kv", "registry", "leases", "stores"),
     *("partition", "agents", "hosts", "queues", "runs", "topics", "guards", "server", "group"),
-    "disk",
+    *("disk", "transactions", "locks"),
 )
 COMMANDS: Final = {
     "health": ("health", ""),
     "status": ("cluster", ""),
     "kv": ("kv", "read, write and watch keys"),
+    "txn": ("transactions", ""),
     "names": ("registry", ""),
     "whereis": ("registry", ""),
     "register": ("registry", ""),
     "unregister": ("registry", ""),
+    "lock": ("locks", ""),
     "locks": ("registry", ""),
     "elections": ("registry", ""),
     "lease": ("leases", "grant, renew and revoke leases"),

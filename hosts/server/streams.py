@@ -15,7 +15,7 @@ from quorate.core.calls.retry import Backoff
 from quorate.core.errors import Compacted, Overloaded, QuorateError, UsageError
 from quorate.hosts.agents.model.durable import TakenBack
 from quorate.hosts.node.backup.create import BackupJob
-from quorate.hosts.operations import agents
+from quorate.hosts.operations import agents, locks
 from quorate.hosts.operations.call import Call
 from quorate.hosts.operations.json_values import encoded, to_json
 from quorate.hosts.operations.kv import Change, WatchKeys
@@ -31,6 +31,7 @@ from quorate.hosts.server.response_budget import RESPONSES
 from quorate.hosts.server.responses import ok
 
 if TYPE_CHECKING:
+    from quorate.core.group.wait_queue import Kind
     from quorate.hosts.node.host import Host
 
 
@@ -241,6 +242,34 @@ async def watch_topic(http: web.Request, call: Call, request: WatchTopic) -> web
             yield encode_event("message", fields, messages.cursor)
 
     return await send_events(http, events(), "watching")
+
+
+# --------------------------------------------------------------------------------------------------
+# Streams the holders of a lock or an election. A slow reader gets only the latest.
+
+
+async def _observe(
+    kind: Kind, http: web.Request, call: Call, request: locks.OneClaim
+) -> web.StreamResponse:
+    group, name = call.host.runtime.group, request.name
+    first = await locks.current(call, kind, name)
+
+    async def events() -> AsyncGenerator[bytes]:
+        sent = b""
+        while True:
+            group.check_running()
+            record = getattr(group.machine, kind)(name)
+            event = encode_event("holder", locks.holding_of(kind, name, record))
+            if event != sent:
+                yield (sent := event)
+            else:
+                with group.subscriptions.under(kind, name) as notification:
+                    await notification.wait()
+
+    return await send_events(http, events(), WATCHING) if wants_events(http) else ok(to_json(first))
+
+
+observe_lock, observe_election = partial(_observe, "lock"), partial(_observe, "election")
 
 
 # --------------------------------------------------------------------------------------------------

@@ -45,7 +45,7 @@ NOT_OVER_HTTP = {
         "Host.cache Host.pipeline Agents.pipeline KV.update Store.update Store.on_change Queue.work"
     ),
     "Its state belongs to a process that stays connected and renews a lease; use a client.": (
-        "Host.lock Host.semaphore Host.barrier Host.election Host.limit Host.breaker "
+        "Host.semaphore Host.barrier Host.limit Host.breaker "
         "Registry.keep_registered Registry.update_meta Agents.monitor"
     ),
     "Another operation does the same, or its response contains the result.": (
@@ -54,8 +54,8 @@ NOT_OVER_HTTP = {
         "Leases.statistics Run.not_undone Members.get Members.replace Members.transfer "
         "Partition.recent Partition.statistics"
     ),
-    "HTTP writes one key of the default namespace; use a conditional write or a client.": (
-        "KV.namespace KV.txn KV.delete_prefix KV.increment KV.sequence"
+    "HTTP writes to the default namespace; use a transaction or a client.": (
+        "KV.namespace KV.delete_prefix KV.increment KV.sequence"
     ),
     "HTTP reads the value of a CRDT, but has no encoding for its operations; use a client.": (
         "Store.operate Store.g_counter Store.pn_counter Store.g_set Store.two_phase_set "

@@ -143,6 +143,13 @@ async def _end(ask: Tour) -> None:
     await ask("POST /v1/agents", {**start, "place_within": 60})
     await ask("POST /v1/agents:stop-matching", {"text": "*y*"})
     await ask("PUT /v1/names/{name}", {"value": 1, "lease": lease}, name="billing")
+    for path in ("/v1/locks/{name}", "/v1/elections/{name}"):
+        await ask(f"POST {path}", {"lease": lease})
+        await ask(f"DELETE {path}?lease={lease}")
+    steps = [{"op": op, "key": "y"} for op in ("get", "get_prefix", "delete")]
+    comparison = {"key": "y", "target": "version", "operator": ">", "operand": 0}
+    put = {"op": "put", "key": "y", "value": 1, "lease": lease}
+    await ask("POST /v1/kv:txn", {"if": [comparison], "then": [put, *steps]})
     await ask("POST /v1/leases/{lease}/keepalive", lease=lease)
     await ask("POST /v1/queues/{name}/jobs/{id}/cancel", id="nothing")
     await ask("DELETE /v1/runs/{id}", id="nothing")
