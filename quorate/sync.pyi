@@ -357,6 +357,15 @@ class KV:
         request_id: str | None = None,
         retry: Retry | int | None = None,
     ) -> int: ...
+    def extend(
+        self,
+        key: str,
+        ttl: float,
+        *,
+        timeout: float | None = None,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
+    ) -> Receipt: ...
     def sequence(self, key: str, *, block: int = 100) -> Numbers: ...
     def txn(
         self,
@@ -388,6 +397,7 @@ class KV:
     def get_record(
         self, key: str, *, level: Level = "linearizable", timeout: float | None = None
     ) -> Record | None: ...
+    def ttl(self, key: str, *, timeout: float | None = None) -> float | None: ...
     def get_many(
         self,
         keys: Iterable[str],

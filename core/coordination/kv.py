@@ -32,7 +32,7 @@ from quorate.core.coordination.lease_validity import Leased, lease_id
 from quorate.core.coordination.mirror import Followed, follow
 from quorate.core.coordination.read_modify_write import UpdateTarget, change, comparable, modified
 from quorate.core.coordination.ttl import check_ttl
-from quorate.core.errors import UsageError, WrongType
+from quorate.core.errors import NotFound, UsageError, WrongType
 from quorate.core.group import large_values
 from quorate.core.group.fingerprints import (
     current_attempt,
@@ -484,6 +484,43 @@ class KV:
         done = await change(self._group, target, modify, timeout, request_id, retry, by)
         return int(done.value)
 
+    @resends_refusals
+    async def extend(
+        self,
+        key: str,
+        ttl: float,
+        *,
+        timeout: float | None = None,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
+    ) -> Receipt:
+        """Postpone a key's expiry. Its value, version and revision stay, and watches see nothing.
+
+        Args:
+            key: A key that has a TTL.
+            ttl: Seconds from now at which the key is deleted. A later expiry is kept.
+            timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
+            request_id: An idempotency key, as for `put`.
+            retry: A `Retry` or a number of attempts, as for `put`.
+
+        Returns:
+            The log position of the extension, and the group's revision.
+
+        Raises:
+            NotFound: The key does not exist, or has expired.
+            Refused: The key has no TTL.
+            UsageError: `ttl` is out of range, or the cluster's upgrade is not finished.
+            Unavailable: The cluster did not confirm the write. See the error's `outcome`.
+        """
+        command = commands.extend(check_text(key), (check_ttl(ttl, 0), 0), self._ns)
+        with write_in_flight():
+            await self._group.require_version("kv.extend", timeout)
+            index, term, answer = await self._write(
+                key, command, len(key), timeout, request_id, retry
+            )
+        results.raise_for(answer, f"extend {key!r}")
+        return Receipt(term, index, answer[0])
+
     def _target(self, key: str, ttl: float | None) -> UpdateTarget:
         self._check_writer()
         return UpdateTarget(self._ns, check_text(key), 0 if ttl is None else check_ttl(ttl, 0))
@@ -628,6 +665,29 @@ class KV:
         """
         row = await self._row(check_text(key), level, timeout)
         return None if row is None else record_of(row)
+
+    async def ttl(self, key: str, *, timeout: float | None = None) -> float | None:
+        """Read how long a key has left to live.
+
+        Args:
+            key: The key to read.
+            timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
+
+        Returns:
+            The seconds until the key expires, or None if it is permanent or has a lease.
+
+        Raises:
+            NotFound: The key does not exist.
+            Unavailable: The cluster did not answer in time.
+        """
+        group, args = self._group, (check_text(key), self._ns)
+        left = countdown(group.clock, group.seconds(timeout))
+        deadline_ms = await group.read("linearizable", timeout, Machine.kv_deadline_ms, *args)
+        if deadline_ms is None:
+            raise NotFound(f"no key {key!r}")
+        return (
+            max(0, deadline_ms - await group.read_time_ms(left())) / 1000 if deadline_ms else None
+        )
 
     async def _row(self, key: str, level: Level, timeout: float | None) -> KvRecord | None:
         if (attempt := current_attempt.get()) is not None:

@@ -38,6 +38,7 @@ class Event(NamedTuple, Generic[V]):
         lease: The ID of the associated lease, or 0.
         namespace: The key's namespace.
         meta: A name's metadata. For an agent, why it stopped or the name of the related agent.
+            For the `delete` of a key whose TTL has ended, `"expired"`.
     """
 
     revision: int
@@ -248,10 +249,10 @@ class Watch(PublicApi, Generic[V]):
 
 
 def _meta(event: records.Event) -> Any:
-    """Return a name's metadata, or an agent's stop reason or related agent."""
+    """Return a name's metadata, an agent's stop reason or related agent, or why a key ended."""
     kind, info = event.kind, event.info
     if not info:
         return None
     if kind[0] == "n":
         return codec.show_value(info, "the metadata of", event.key)
-    return info.decode() if kind[0] == "a" else None
+    return info.decode() if kind[0] in "ak" else None

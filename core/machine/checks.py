@@ -99,6 +99,13 @@ def _increment(command: Sequence[Any]) -> None:
     _int("amount", by, -_IDS_MAX)
 
 
+def _extend(command: Sequence[Any]) -> None:
+    _, _, ns, key, value, (ttl_ms, start_ms) = command
+    _put((0, 0, ns, key, b"", (ttl_ms, start_ms)))
+    if value is not None or type(command[5]) not in (list, tuple):
+        raise UsageError("an extension takes a TTL, and no value")
+
+
 def _get(command: Sequence[Any]) -> None:
     _, _, ns, key = command
     _namespace(ns)
@@ -376,6 +383,7 @@ CHECKS: Final[dict[int, Check]] = {
     ops.DELETE_PREFIX: _delete_prefix,
     ops.COMPARE_AND_SET: _compare_and_set,
     ops.INCREMENT: _increment,
+    ops.EXTEND: _extend,
     ops.PUT_STAMPED: _put_stamped,
     ops.COLLECT_TOMBSTONES: _collect_tombstones,
     ops.TXN: _txn,

@@ -39,6 +39,7 @@ DICT_ORDER_VERSION: Final = 11
 FIRST_ATTEMPT_VERSION: Final = 11
 FAILED_VERSION: Final = 11
 NAMED_ZONE_VERSION: Final = 12
+EXPIRED_EVENT_VERSION: Final = 12
 
 Command = tuple[Any, ...]
 """`(op, *arguments)`"""
@@ -95,6 +96,11 @@ def delete_prefix(
 def increment(key: str, by: int, lease: int | Ttl = 0, ns: str = "") -> Command:
     """Add to an integer. `lease` applies only if the key has no expiry."""
     return (ops.INCREMENT, ns, key, by, lease)
+
+
+def extend(key: str, ttl: Ttl, ns: str = "") -> Command:
+    """Move a key's deadline to the end of `ttl`, if that is later. It has the layout of a put."""
+    return (ops.EXTEND, ns, key, None, ttl)
 
 
 def compare_and_set(
@@ -284,6 +290,9 @@ def tick(term: int, era: int, ms: int, wall_offset_ms: int | None, version: int 
     return (*command, version) if version else command
 
 
+_WITH_EXPIRY: Final = (ops.PUT, ops.COMPARE_AND_SET, ops.INCREMENT, ops.EXTEND)
+
+
 def has_ttl(command: Sequence[Any]) -> bool:
     """Return whether a valid command holds a put with a `Ttl`."""
     op = command[0]
@@ -291,7 +300,7 @@ def has_ttl(command: Sequence[Any]) -> bool:
         return has_ttl(command[-1])
     if op == ops.TXN:
         return any(map(has_ttl, (*command[2], *command[3])))
-    return op in (ops.PUT, ops.COMPARE_AND_SET, ops.INCREMENT) and type(command[4]) is not int
+    return op in _WITH_EXPIRY and type(command[4]) is not int
 
 
 def start_ttls(command: Sequence[Any], now_ms: int) -> Command:

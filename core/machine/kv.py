@@ -12,17 +12,19 @@ from struct import Struct
 from typing import Any, Final
 
 from quorate.core.machine import lease_attachments
-from quorate.core.machine.commands import Ttl
+from quorate.core.machine.commands import EXPIRED_EVENT_VERSION, Ttl
 from quorate.core.machine.compares import NotOrdered, holds
 from quorate.core.machine.expiry import DEADLINE, TTL_LEASE, ExpiryIndex
 from quorate.core.machine.large_values import LargeValues, has_references
 from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.limits import EXPIRED_BYTES_MAX, EXPIRED_KEYS_MAX, SCAN_PAGE_RECORDS
-from quorate.core.machine.records import KvRecord
+from quorate.core.machine.records import EXPIRED, KvRecord
 from quorate.core.machine.results import (
     LEASE_EXPIRED,
     LEASE_FULL,
     MALFORMED,
+    NO_TTL,
+    NOT_FOUND,
     NOT_ORDERED,
     Result,
     failed,
@@ -207,16 +209,31 @@ class KvSpace:
         assert written is not None
         return [self._fx.revision, True, [[version], list(written[1:])]]
 
+    def extend(self, command: list[Any]) -> Result:
+        """Return `[revision]`. Only the deadline changes, so there is no new revision or event."""
+        _, _, ns, key, _, ttl = command
+        stored = stored_key(ns, key)
+        if (data := self._get(KV, stored)) is None:
+            return NOT_FOUND
+        *numbers, before = _unpack_from(data)
+        if before < DEADLINE:
+            return NO_TTL
+        if (field := self._field(ttl, before)) > before:
+            self._move(before, field, stored)
+            self._put(KV, stored, _pack(*numbers, field) + data[HEADER_BYTES:])
+        return [self._fx.revision]
+
     def expire(self, now_ms: int) -> int:
         """Delete one batch of the keys that are due, at one revision, and return their number."""
         count = size_bytes = 0
+        why = EXPIRED if self._version() >= EXPIRED_EVENT_VERSION else b""
         for stored in self.expiry.due(now_ms):
             data = self._get(KV, stored)
             assert data is not None  # a key and its index row are written together
             if not count:
                 self._fx.revision += 1
             ns, _, key = stored.decode().partition("\0")
-            self.erase(ns, key, stored, data)
+            self.erase(ns, key, stored, data, why)
             count, size_bytes = count + 1, size_bytes + len(data)
             if count >= EXPIRED_KEYS_MAX or size_bytes >= EXPIRED_BYTES_MAX:
                 break
@@ -289,7 +306,7 @@ class KvSpace:
         elif field:
             self._attachments.attach(field, lease_attachments.KEY, stored)
 
-    def erase(self, ns: str, key: str, stored: bytes, data: bytes) -> int:
+    def erase(self, ns: str, key: str, stored: bytes, data: bytes, why: bytes = b"") -> int:
         """Deletes a key that exists and returns the version it had."""
         _, _, version, lease = _unpack_from(data)
         if lease:
@@ -300,7 +317,7 @@ class KvSpace:
         fx = self._fx
         fx.delete(KV, stored)
         self.count -= 1
-        fx.events += (fx.revision, "kv.delete", ns, key, None, version, lease, b"")
+        fx.events += (fx.revision, "kv.delete", ns, key, None, version, lease, why)
         return version
 
     def discard(self, ns: str, key: str) -> bool:
@@ -339,6 +356,11 @@ class KvSpace:
     def record(self, ns: str, key: str) -> KvRecord | None:
         data = self._get(KV, f"{ns}\0{key}".encode())
         return None if data is None else record_of(key, data)
+
+    def deadline_ms(self, ns: str, key: str) -> int | None:
+        """Return the cluster time of a key's expiry: 0 if it has no TTL, None if it is missing."""
+        data = self._get(KV, stored_key(ns, key))
+        return None if data is None else max(0, _unpack_from(data)[3] - DEADLINE)
 
     def range(
         self, ns: str, start: str, stop: str | None, limit: int, *, reverse: bool = False

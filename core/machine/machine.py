@@ -165,6 +165,7 @@ class Machine(MachineReads):
             ops.DELETE_PREFIX: self._kv.delete_prefix,
             ops.COMPARE_AND_SET: self._kv.compare_and_set,
             ops.INCREMENT: self._kv.increment,
+            ops.EXTEND: self._kv.extend,
             ops.PUT_STAMPED: self._stamped.put,
             ops.COLLECT_TOMBSTONES: self.tombstones.collect,
             ops.TXN: self._jobs.guarding(

@@ -21,7 +21,9 @@ COLLECT_TOMBSTONES: Final = 18
 """Since version 9."""
 INCREMENT: Final = 19
 """Since version 10."""
-KEY_WRITES: Final = (PUT, DELETE, DELETE_PREFIX, COMPARE_AND_SET, INCREMENT)
+EXTEND: Final = 9
+"""Since version 12."""
+KEY_WRITES: Final = (PUT, DELETE, DELETE_PREFIX, COMPARE_AND_SET, INCREMENT, EXTEND)
 """The writes that begin with a namespace and a key, and that clients may send."""
 OF_KEYS: Final = (*KEY_WRITES, GET, RANGE)
 

@@ -106,6 +106,9 @@ class MachineReads(AgentReads):
     def kv_get(self, key: str, ns: str = "") -> KvRecord | None:
         return self._kv.record(ns, key)
 
+    def kv_deadline_ms(self, key: str, ns: str) -> int | None:
+        return self._kv.deadline_ms(ns, key)
+
     def kv_get_or_tombstone(self, key: str, ns: str) -> KvRecord | None:
         """Like `kv_get`, but also finds the tombstone of a store's key."""
         return self._kv.record_or_tombstone(ns, key)

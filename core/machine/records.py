@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+EXPIRED: Final = b"expired"
+"""The `info` of the deletion of a key whose TTL has ended."""
 
 
 class KvRecord(NamedTuple):
@@ -154,5 +157,5 @@ class Event(NamedTuple):
     lease: int
     info: bytes
     """A claim's owner, a name's metadata, an agent's stop reason, or the other agent's name in a
-    link or monitor.
+    link or monitor. For a key, `EXPIRED` or nothing.
     """

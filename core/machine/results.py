@@ -65,6 +65,7 @@ JOBS_MOVED: Final = failed("jobs_moved")
 JOB_LOST: Final = failed("job_lost")
 JOB_CHANGED: Final = failed("job_changed")
 NOT_ORDERED: Final = failed("not_ordered")
+NO_TTL: Final = failed("no_ttl")
 UPLOAD_GONE: Final = failed("upload_gone")
 
 _OWNERS_AT: Final = AgentRecord._fields.index("owners")
@@ -95,6 +96,7 @@ FAILURES: Final[Mapping[str, tuple[type[QuorateError], str]]] = {
     "name_taken": (NameTaken, "the name is registered already"),
     "stale_epoch": (NotFound, "this binding is gone: the name has a later epoch now"),
     "not_found": (NotFound, "it does not exist"),
+    "no_ttl": (Refused, "the key has no TTL: write it with ttl= to give it one"),
     "not_holder": (LockLost, "the caller is neither holding it nor waiting for it"),
     "lock_lost": (LockLost, "the lock is no longer held, so nothing was written"),
     "queue_full": (Overloaded, "too many callers are waiting for this lock or election"),

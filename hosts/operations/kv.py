@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 
 SECTION = "Keys, names and locks"
 KEY = "/v1/kv/{key+}"
+TTL = "/v1/ttl/{key+}"
 ROW_FIELDS_BYTES: Final = 51
 """What the numbers and the framing of a record add to the size of a page."""
 
@@ -296,6 +297,47 @@ async def delete(call: Call, request: DeleteKey) -> Receipt:
     return await _write_or_raise(call, request)
 
 
+class KeyTtl(Struct):
+    key: str
+    ttl: float | None
+
+
+@Operation(
+    "kv.ttl",
+    f"GET {TTL}",
+    python="KV.ttl",
+    client="group.read",
+    command=Command("kv ttl", show=lambda body, _: json.dumps(body["ttl"])),
+)
+async def get_ttl(call: Call, request: OneKey) -> KeyTtl:
+    """Read the seconds until a key expires.
+
+    `ttl` is null if the key has no TTL. Returns 404 if the key does not exist.
+    """
+    return KeyTtl(request.key, await call.host.kv.ttl(request.key, timeout=call.timeout))
+
+
+class ExtendKey(WriteKey):
+    ttl: Annotated[Seconds, "Seconds from now at which the key is deleted"]
+
+
+@Operation(
+    "kv.extend",
+    f"POST {TTL}",
+    python="KV.extend",
+    client="group.propose",
+    command=Command("kv extend", "key ttl --request-id", *FENCE_ARGUMENTS, show=RECEIPT_TEXT),
+)
+async def extend(call: Call, request: ExtendKey) -> Receipt:
+    """Postpone a key's expiry without rewriting the key.
+
+    A later expiry is kept. Returns 404 if the key does not exist, and 409 if it has no TTL.
+    """
+    with await fence_of(call, request):
+        done = await call.host.kv.extend(request.key, request.ttl, **call.change)
+    return Receipt(request.key, done.revision, done.term, done.index)
+
+
 class ListKeys(Struct):
     prefix: Prefix = ""
     after: Annotated[str, "Only keys after this one; pass the last key of the previous page"] = ""
@@ -405,6 +447,7 @@ class Change(Struct):
     revision: int
     value: Value = UNSET
     version: int | UnsetType = UNSET
+    expired: bool | UnsetType = UNSET
 
 
 watch = Operation(
@@ -412,7 +455,8 @@ watch = Operation(
     "GET /v1/watch",
     about="""Stream the changes under a prefix as server-sent events.
 
-    The events are `put` and `delete`. To resume on any host, send the last ID as `Last-Event-ID`.
+    The events are `put` and `delete`, which has `expired` if the key's TTL has ended. To resume on
+    any host, send the last ID as `Last-Event-ID`.
     """,
     python="KV.watch",
     client="group.watch",

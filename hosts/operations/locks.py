@@ -14,7 +14,7 @@ from quorate.core.errors import Held, LeaseExpired, LockLost, OutcomeUnknown, Ti
 from quorate.hosts.operations.call import Call
 from quorate.hosts.operations.fields import LeaseId, Positive, Value
 from quorate.hosts.operations.leases import lease_id
-from quorate.hosts.operations.operation import Argument, Command, Operation
+from quorate.hosts.operations.operation import Argument, Command, Operation, Transport
 
 if TYPE_CHECKING:
     from quorate.core.group.wait_queue import ClaimId, Kind
@@ -27,7 +27,7 @@ WAIT_S: Final = 60
 MARK: Final = b"http"
 """Starts the random part of an owner, so that a release here spares the claims of Python's locks,
 whose holders would not learn of it."""
-NO_COMMAND: Final = {
+NO_COMMAND: Final[dict[Transport, str]] = {
     "command": "`quorate lock` holds a lock for a command. `locks` and `elections` list holders."
 }
 

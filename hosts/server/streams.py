@@ -338,6 +338,8 @@ async def _key_events(
             change = Change(event.key, revision, version=event.version)
             if event.kind != "delete":
                 change.value = event.value
+            elif event.meta == "expired":
+                change.expired = True
             data = encode_event(event.kind, change, f"{revision}.{position}")
             del event, change  # Neither a slow nor an idle watch may keep a large value.
             yield data

@@ -110,3 +110,12 @@ async def test_the_command_reads_from_the_terminal(host, http, url, /):
     finally:
         os.close(master)
         os.close(slave)
+
+
+@served
+async def test_injected_bug_a_loss_is_not_noticed(host, http, url, /):
+    first = "import asyncio, quorate; quorate.Lock.wait_lost = lambda _: asyncio.sleep(60)"
+    script = STUBBORN.replace("20", "4")
+    with locked(host, "--ttl", "3", "--", "sh", "-c", script, first=first) as process:
+        await host.request("leases.revoke", lease=str((await started(host, process)).lease))
+        assert (await ended(process))[0] == 1, "the command ran to its end"

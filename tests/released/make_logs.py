@@ -138,6 +138,11 @@ def stop_with_messages(version):
     yield agent_commands.agent_stop("agent")
 
 
+def expired_keys(version):
+    yield commands.put("key", ONE, (TTL_MS, NOW_MS))
+    yield commands.tick(1, 1, NOW_MS + TTL_MS, 0)
+
+
 SCENARIOS = {
     comparisons: (3, 4, 7, 9, 10, 11),
     named_zones: (11,),
@@ -151,6 +156,7 @@ SCENARIOS = {
     revoked_locks: (11,),
     handled_messages: (11,),
     stop_with_messages: (11,),
+    expired_keys: (11,),
 }
 """The command versions for which each scenario is stored."""
 

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("quorate.agents")
 
 WRITES: Final = (
-    *("put", "delete", "delete_prefix", "cas", "update", "increment", "txn"),
+    *("put", "delete", "delete_prefix", "cas", "update", "increment", "extend", "txn"),
     *("operate", "append", "publish"),
 )
 """The methods of `kv`, stores, event logs and topics that have an effect."""

@@ -48,7 +48,7 @@ def adds_data(group: Group, command: Sequence[Any]) -> bool:
         return any(_is_data(group, *row) for row in rows) or _has_large_value(command[4])
     if op in (ops.PUT, ops.PUT_STAMPED, ops.COMPARE_AND_SET):
         return _is_data(group, *command[1:4])
-    if op in ops.KEY_WRITES and op not in (ops.DELETE, ops.DELETE_PREFIX):
+    if op in ops.KEY_WRITES and op not in (ops.DELETE, ops.DELETE_PREFIX, ops.EXTEND):
         return not is_internal(command[1])
     if op == ops.JOBS_EXCHANGE:
         return any(_grows_job(group, command[1], report) for report in command[3])

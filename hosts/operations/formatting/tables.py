@@ -152,6 +152,7 @@ def reachability(body: Mapping[str, Any]) -> str:
 def event(kind: str, data: Mapping[str, Any]) -> str:
     """Format one watch event."""
     value = json_text(data.get("value")) if kind != "delete" else ""
+    value = "(expired)" if data.get("expired") else value
     return f"{data['revision']}  {kind:6}  {line(data['key'])}  {value}".rstrip()
 
 

@@ -47,6 +47,9 @@ async def keys(one: Client) -> None:
         await kv.cas("n", 0, version=1)
     assert (await kv.delete_prefix("k/")).deleted == 2
     assert [(await anext(watch)).kind for _ in range(3)] == ["put", "delete", "delete"]
+    await kv.put("short", 1, ttl=600)
+    await kv.extend("short", 6000, retry=2)
+    assert 600 < await kv.ttl("short") <= 6000 and await kv.ttl("n") is None
     large = kv.watch("large/")
     await asyncio.gather(*(kv.put(f"large/{n}", bytes(700_000)) for n in range(4)))
     assert [(await anext(large)).key[-1] for _ in range(4)] == list("0123")

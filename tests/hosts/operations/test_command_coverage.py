@@ -95,6 +95,7 @@ ROWS = {
     **rows(8, commands.forget_requests([ID]), **HOST_CONTROL),
     **rows(9, commands.collect_tombstones(NS, []), **HOST_CONTROL),
     **rows(9, (ops.JOB_FINISH, "q", "j"), **CLIENT_CONTROL),
+    **rows(12, commands.extend("k", (5000, 1), NS), **CLIENT_DELETE),
     **rows(10, commands.increment("k", 1, ns=NS), **CLIENT_DATA),
 }
 UNLESS_KEY = "; for a write of a key, add it to ops.KEY_WRITES instead"

@@ -52,3 +52,19 @@ async def test_the_command_looks_up_a_name(shell: Shell, host: Host, /, capsys: 
     assert await shell.run("register", "db/main", '"port 5433"', "0") == 0
     assert await shell.run("whereis", "db/main") == 0
     assert "port 5433" in shell.out
+
+
+@pytest.mark.runner(run=in_shell, forward=["capsys"])
+async def test_the_command_reads_extends_and_watches_a_ttl(
+    shell: Shell, host: Host, /, capsys: Capture
+) -> None:
+    await host.kv.put("a/b", 1, ttl=600)
+    assert await shell.run("kv", "extend", "a/b", "6000") == 0
+    assert await shell.run("kv", "ttl", "a/b") == 0
+    assert 600 < float(shell.out) <= 6000
+    start = (await host.kv.put("a/b", 1, ttl=0.5)).revision + 1
+    assert await shell.run("kv", "watch", "--from-revision", str(start), "--count", "1") == 0
+    assert shell.out.split()[1:] == ["delete", "a/b", "(expired)"]
+    async with quorate.connect(host.admin_address, **PATIENT) as client:
+        assert (await anext(client.kv.watch(after=start))).meta == "expired"
+    assert await shell.run("kv", "ttl", "a/b") == 1

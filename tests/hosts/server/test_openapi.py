@@ -92,7 +92,8 @@ async def _first_event(answer: aiohttp.ClientResponse) -> tuple[str, Any]:
 async def _make(ask: Tour) -> None:
     call = {"agent": "x", "method": "unlucky"}
     await ask("PUT /v1/kv/{key}?version=0", 1, no=412)
-    await ask("PUT /v1/kv/{key}", 1, key="y")
+    await ask("PUT /v1/kv/{key}?ttl=600", 1, key="y")
+    await ask("POST /v1/ttl/{key}", {"ttl": 900}, key="y")
     await ask("PUT /v1/stores/{store}/keys/{key}", [1])
     await ask("POST /v1/stores/{store}/promote", {"key": "x"})
     await ask("POST /v1/stores/{store}/drop", store="none")

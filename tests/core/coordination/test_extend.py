@@ -1,0 +1,124 @@
+"""Reading and extending a key's TTL, and the event of its expiry."""
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.group.group import Group
+from quorate.core.machine import kv
+from quorate.core.machine.expiry import ExpiryIndex
+from quorate.hosts.agents.model import repeated_attempts
+from tests.core.coordination.support import on_three
+from tests.hosts.runs.hosts import pause
+from tests.scenarios import FAST, run_scenario
+
+
+@on_three
+async def test_an_extension_changes_only_the_expiry(cluster, a, b):
+    await a.kv.put("k", "value", ttl=4)
+    record, watch = await a.kv.get_record("k"), b.kv.watch()
+    await pause(2)
+    assert await b.kv.ttl("k") == pytest.approx(2, abs=0.3)
+    first = await b.kv.extend("k", 6, request_id="r")
+    await a.kv.extend("k", 1)
+    await pause(3)
+    assert await a.kv.extend("k", 6, request_id="r") == first
+    assert await a.kv.get_record("k") == record
+    assert await a.kv.ttl("k") == pytest.approx(3, abs=0.3)
+    await pause(4)
+    for call in (a.kv.ttl("k"), a.kv.extend("k", 6)):
+        with pytest.raises(quorate.NotFound):
+            await call
+    await a.kv.put("k", 1, ttl=60)
+    await a.kv.delete("k")
+    events = [await anext(watch) for _ in range(3)]
+    assert [(event.kind, event.meta) for event in events] == [
+        ("delete", "expired"),
+        ("put", None),
+        ("delete", None),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "bug"),
+    [(ExpiryIndex, "remove", lambda *_: None), (kv, "EXPIRED", b"")],
+    ids=["the_old_deadline_stays", "no_reason"],
+)
+def test_injected_bug(monkeypatch, owner, name, bug):
+    monkeypatch.setattr(owner, name, bug)
+    with pytest.raises((AssertionError, quorate.QuorateError)):
+        test_an_extension_changes_only_the_expiry()
+
+
+@on_three
+async def test_only_a_key_with_a_ttl_is_extended_and_only_by_a_holder(cluster, a, b):
+    for lease in (0, await a.leases.grant(60)):
+        await a.kv.put("k", 1, lease=lease)
+        assert await b.kv.ttl("k") is None
+        with pytest.raises(quorate.Refused, match="no TTL"):
+            await b.kv.extend("k", 5)
+    await a.kv.put("k", 1, ttl=60)
+    with pytest.raises(quorate.UsageError):
+        await a.kv.extend("k", None)
+    token = await a.lock("l").acquire()
+    with pytest.raises(quorate.LockLost):
+        await b.request("kv.extend", key="k", ttl=600, lock="l", token=token + 1)
+    assert await a.kv.ttl("k") <= 60
+
+
+class Keeper(quorate.Agent):
+    keys = None
+
+    @quorate.durable
+    async def keep(self):
+        await Keeper.keys.extend("k", 2)
+        return await quorate.receive("end")
+
+
+@on_three
+async def test_a_replayed_run_does_not_extend_again(cluster, a, b):
+    for host in cluster.hosts.values():
+        host.agents.register(Keeper)
+    Keeper.keys = a.kv
+    keeper = await a.agents.start(Keeper, "keeper")
+    await a.kv.put("k", 1, ttl=2)
+    run = await a.runs.start(keeper.keep())
+    await pause(4)
+    assert await a.kv.get("k") is None
+    await a.agents.move("keeper", "b" if await a.agents.whereis("keeper") != "b" else "c")
+    await pause(1)
+    await run.send("end", 7)
+    assert await run == 7
+
+
+def test_injected_bug_a_run_does_not_record_an_extension(monkeypatch):
+    monkeypatch.setattr(repeated_attempts, "WRITES", ())
+    with pytest.raises(quorate.QuorateError):
+        test_a_replayed_run_does_not_extend_again()
+
+
+def refuse_until_the_upgrade_is_finalized():
+    async def scenario():
+        async with VirtualCluster.local(1, command_version_max=11, **FAST) as cluster:
+            host = cluster.hosts["a"]
+            await host.kv.put("k", 1, ttl=1)
+            watch = host.kv.watch()
+            assert await host.kv.ttl("k") <= 1
+            with pytest.raises(quorate.UsageError, match="upgrade finalize"):
+                await host.kv.extend("k", 2)
+            assert (await anext(watch)).meta is None
+            await host.finalize_upgrade()
+            await host.kv.put("k", 1, ttl=1)
+            await host.kv.extend("k", 2)
+
+    run_scenario(scenario())
+
+
+def test_the_log_stays_readable_for_the_previous_release():
+    refuse_until_the_upgrade_is_finalized()
+
+
+def test_injected_bug_the_version_is_not_checked(monkeypatch):
+    monkeypatch.setattr(Group, "require_version", lambda *_: pause(0))
+    with pytest.raises(pytest.fail.Exception):
+        refuse_until_the_upgrade_is_finalized()
