@@ -19,6 +19,7 @@ from typing import Final
 from quorate.core.coordination.lease_validity import margin_s
 from quorate.core.coordination.locks import Lock
 from quorate.core.errors import LockLost, UsageError
+from quorate.core.system.tasks import start_task
 from quorate.hosts.client.client import connect
 from quorate.hosts.operations.formatting.escaping import echo, line
 
@@ -43,8 +44,9 @@ async def run(args: argparse.Namespace, address: str, token: str | None, ca: str
     hosts = ",".join(address.replace(",", " ").split())
     async with connect(hosts, token=token, ca=ca, ttl=ttl_s) as client:
         lock = client.lock(args.name, timeout=args.timeout, wait=args.wait is None)
-        waiting = asyncio.create_task(lock.acquire())
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, waiting.cancel)
+        loop = asyncio.get_running_loop()
+        waiting = start_task(loop, lock.acquire())
+        loop.add_signal_handler(signal.SIGTERM, waiting.cancel)
         await asyncio.wait([waiting])
         if waiting.cancelled():  # It leaves the queue, so that nobody waits for its lease to end.
             return 128 + signal.SIGTERM
@@ -76,7 +78,8 @@ async def _run_command(argv: list[str], lock: Lock, group: int, grace_s: float) 
     except OSError as error:
         echo(line(f"quorate: cannot run {argv[0]!r}: {error.strerror}"), error=True)
         return 127 if isinstance(error, FileNotFoundError) else 126
-    ended, lost = loop.run_in_executor(None, command.wait), loop.create_task(lock.wait_lost())
+    ended = loop.run_in_executor(None, command.wait)
+    lost = start_task(loop, lock.wait_lost())
     await asyncio.wait((ended, lost), return_when=asyncio.FIRST_COMPLETED)
     lost.cancel()
     if not ended.done():

@@ -47,7 +47,7 @@ READS = frozenset(
         ),
         *("given_now", "keys", "leader", "list", "range", "read", "read_crdt", "ready", "rebuild"),
         *("siblings", "value", "version", "wait_stopped", "wait_until", "whereis", "backup"),
-        *("health", "holders"),
+        *("health", "holders", "ttl"),
     )
 )
 OTHERWISE = {
