@@ -66,6 +66,14 @@ async def test_the_command_waits_gets_its_words_and_leaves_nothing(host, http, u
 
 
 @served
+async def test_the_command_gives_its_status(host, http, url, /):
+    script = 'sleep 20 & echo "$0"; exit 7'
+    with locked(host, "--", "sh", "-c", script, "$HOME; x") as process:
+        assert await ended(process) == (7, "$HOME; x\n", "")
+    assert not await host.lock("list").holders()
+
+
+@served
 async def test_a_signal_is_forwarded_while_the_lock_is_held(host, http, url, /):
     with locked(host, "--", "sh", "-c", STUBBORN.replace("''", "'exit 9'")) as process:
         await started(host, process)

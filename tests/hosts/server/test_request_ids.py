@@ -99,6 +99,8 @@ async def test_a_mutating_request_can_be_resent_to_another_host() -> None:
                     agents.get("till").options(delivery="at_least_once", retry=1).tell.pay("x")
                     await until(agents.dead_letters)
                     letter = agents.dead_letters()[0].id
+                if body == {"lease": "{lease}"}:
+                    body = {"lease": lease}
                 method, taken = methods[name]
                 assert "Idempotency-Key" in taken or name.endswith("keepalive")
                 key, bodies = {"Idempotency-Key": name}, list[str]()
