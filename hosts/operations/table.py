@@ -21,7 +21,7 @@ WIRE_PREFIX: Final = "api."
 RESOURCES: Final = (
     *("health", "cluster", "clients", "members", "snapshots", "kv", "registry", "leases", "stores"),
     *("partition", "agents", "hosts", "queues", "runs", "topics", "guards", "server", "group"),
-    *("disk", "transactions", "locks"),
+    *("disk", "shards", "transactions", "locks"),
 )
 COMMANDS: Final = {
     "health": ("health", ""),
@@ -35,6 +35,7 @@ COMMANDS: Final = {
     "lock": ("locks", ""),
     "locks": ("registry", ""),
     "elections": ("registry", ""),
+    "shards": ("shards", ""),
     "lease": ("leases", "grant, renew and revoke leases"),
     "member": ("members", "add, remove, readdress and list members"),
     "transfer": ("members", ""),

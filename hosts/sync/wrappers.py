@@ -20,7 +20,7 @@ from typing import Any, Self, cast
 from quorate.core.calls.pagination import Page
 from quorate.core.calls.public_api import internal_names
 from quorate.core.coordination.guards.limit import Budget
-from quorate.core.coordination.mirror import Followed
+from quorate.core.coordination.mirror import Followed, reader
 from quorate.core.errors import Timeout, UsageError
 from quorate.core.system.tasks import shield
 from quorate.hosts.queues import sigterm
@@ -28,6 +28,8 @@ from quorate.hosts.sync.bridge import Block, Bridge
 from quorate.hosts.sync.wrapping_rules import TAKE_WORK, in_threads, is_facade, own_bases
 
 Again = Callable[[], "Handle"]
+DRAINED = ("work", "take", "singleton", "shards")
+"""The methods whose work SIGTERM lets finish."""
 
 
 class Handle:
@@ -74,12 +76,12 @@ class Handle:
         bridge, facade = self._here()
         given = [_facades_of(one, depth=0) for one in args]
         named = {key: _facades_of(one) for key, one in kwargs.items()}
-        if name in ("work", "take") and own_bases(facade.__class__) & {"Queue", "TopicWatch"}:
+        if name in DRAINED and own_bases(facade.__class__) & {"Queue", "TopicWatch", "Client"}:
             sigterm.install()  # the loop's thread cannot install signal handlers
         if name in TAKE_WORK:
             given = [in_threads(one) for one in given]
-            if "fn" in named:
-                named["fn"] = in_threads(named["fn"])
+            for key in named.keys() & {"check", "fn", "function"}:
+                named[key] = in_threads(named[key])
 
         async def call() -> tuple[Any, bool]:
             """Return the result, and whether the call can be repeated without side effects."""
@@ -266,6 +268,13 @@ class _Copy(Mapping[str, Any], Handle):
 
     def __len__(self) -> int:
         return len(self._here()[1])
+
+    def changed(self, timeout: float | None = None) -> None:
+        bridge, facade = self._here()
+        bridge.run(partial(facade._wait, reader(), timeout))
+
+    def copy(self) -> Any:
+        return self._here()[1].copy()
 
     def items(self) -> Any:
         return self._here()[1].items()
