@@ -104,6 +104,7 @@ async def test_a_request_with_a_key_keeps_its_place_and_is_granted_once(host, ht
 @served
 async def test_a_wait_ends_with_its_lease_and_roles_apply(host, http, url, /):
     ask, lease = await with_lease(http, url)
+    assert (await ask("POST elections/quorate.shards/x%230", {"lease": lease}))[0] == 400
     with pytest.raises(quorate.Forbidden):
         await Call(host, "application", 60).perform("locks.acquire", {"name": LOCK, "lease": lease})
     async with host.lock("a/b"):
