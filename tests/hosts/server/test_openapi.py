@@ -92,7 +92,8 @@ async def _first_event(answer: aiohttp.ClientResponse) -> tuple[str, Any]:
 async def _make(ask: Tour) -> None:
     call = {"agent": "x", "method": "unlucky"}
     await ask("PUT /v1/kv/{key}?version=0", 1, no=412)
-    await ask("PUT /v1/kv/{key}", 1, key="y")
+    await ask("PUT /v1/kv/{key}?ttl=600", 1, key="y")
+    await ask("POST /v1/ttl/{key}", {"ttl": 900}, key="y")
     await ask("PUT /v1/stores/{store}/keys/{key}", [1])
     await ask("POST /v1/stores/{store}/promote", {"key": "x"})
     await ask("POST /v1/stores/{store}/drop", store="none")
@@ -143,6 +144,13 @@ async def _end(ask: Tour) -> None:
     await ask("POST /v1/agents", {**start, "place_within": 60})
     await ask("POST /v1/agents:stop-matching", {"text": "*y*"})
     await ask("PUT /v1/names/{name}", {"value": 1, "lease": lease}, name="billing")
+    for path in ("/v1/locks/{name}", "/v1/elections/{name}"):
+        await ask(f"POST {path}", {"lease": lease})
+        await ask(f"DELETE {path}?lease={lease}")
+    steps = [{"op": op, "key": "y"} for op in ("get", "get_prefix", "delete")]
+    comparison = {"key": "y", "target": "version", "operator": ">", "operand": 0}
+    put = {"op": "put", "key": "y", "value": 1, "lease": lease}
+    await ask("POST /v1/kv:txn", {"if": [comparison], "then": [put, *steps]})
     await ask("POST /v1/leases/{lease}/keepalive", lease=lease)
     await ask("POST /v1/queues/{name}/jobs/{id}/cancel", id="nothing")
     await ask("DELETE /v1/runs/{id}", id="nothing")
