@@ -26,7 +26,7 @@ GROUPS = {
     "read and write data": "kv txn store topic",
     "run agents and work": "agent chat run queue",
     "coordinate processes": (
-        "names whereis register unregister lock locks elections lease limit breaker"
+        "names whereis register unregister lock locks elections shards lease limit breaker"
     ),
     "monitor and diagnose": "health status statistics clients reachability partition check",
     "maintain the cluster": "member hosts transfer upgrade disk",
