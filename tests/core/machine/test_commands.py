@@ -222,6 +222,7 @@ def test_every_failure_code_has_an_error_and_a_sentence() -> None:
         *(value[1] for value in made),
         *with_info,
         "not_placed",
+        "other_count",
         "reminder_gone",
         "result_omitted",
     }
