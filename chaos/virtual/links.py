@@ -14,7 +14,7 @@ from quorate.chaos.virtual.time import Process
 from quorate.core.errors import InvariantBroken
 from quorate.core.values import codec
 from quorate.core.wire.frames import ProtocolError
-from quorate.core.wire.handshake import Code
+from quorate.core.wire.handshake import Code, Refusal
 from quorate.core.wire.limits import Lane
 from quorate.core.wire.peer_metadata import PeerMetadata
 
@@ -65,6 +65,7 @@ class VirtualLinks:
         self._abouts: dict[str, PeerMetadata] = {}
         self._up: dict[str, None] = {}
         self._problems: dict[str, str] = {}
+        self._refusals: dict[str, Code] = {}
         self._overrides: dict[str, str] = {}
         self._unsent = 0
         self.is_removed = False
@@ -125,12 +126,17 @@ class VirtualLinks:
             return
         other = None if peer in self._overrides else self._entry_point.open.get(peer)
         mine = self._tell()
-        refusal = "nobody listens there" if other is None else other.admit(self.host_id, mine)
+        refusal = None if other is None else other.admit(self.host_id, mine)
         theirs: PeerMetadata = {} if other is None else other.tell()
-        refusal = refusal or self._why_not(peer, theirs)
-        if refusal:
-            self._problems[peer] = refusal
-            self.is_removed |= refusal == Code.REMOVED
+        self._refusals.pop(peer, None)
+        if refusal is not None:
+            self._refusals[peer] = refusal.code
+            self.is_removed |= refusal.code is Code.REMOVED
+            problem = refusal.text
+        else:
+            problem = "nobody listens there" if other is None else self._why_not(peer, theirs)
+        if problem:
+            self._problems[peer] = problem
             self._network.cut(link, notice_s=0.001)
             return
         self._problems.pop(peer, None)
@@ -143,17 +149,16 @@ class VirtualLinks:
         """Return this host's description for the handshake."""
         return self._tell()
 
-    def admit(self, peer: str, about: PeerMetadata) -> str:
-        """Accept a connection from `peer` and return "", or return the reason for refusing it."""
-        refusal = self._why_not(peer, about)
-        if refusal:
-            return refusal
+    def admit(self, peer: str, about: PeerMetadata) -> Refusal | None:
+        """Accept a connection from `peer`, or return the refusal."""
+        if why_not := self._why_not(peer, about):
+            return Refusal(Code.CLUSTER, why_not)
         if peer not in self._peers and self._on_stranger and self._on_stranger(peer, about) is True:
-            return Code.REMOVED
+            return Refusal(Code.REMOVED, f"host {peer!r} was removed from the cluster")
         if peer not in self._peers:
-            return f"host {peer!r} is not a known peer here"
+            return Refusal(Code.UNKNOWN, f"host {peer!r} is not a known peer here")
         self._incarnation.call_soon(lambda: self.meet(peer, about))
-        return ""
+        return None
 
     def meet(self, peer: str, about: PeerMetadata) -> None:
         """Record a completed handshake."""
@@ -214,6 +219,9 @@ class VirtualLinks:
 
     def about(self, peer: str) -> PeerMetadata:
         return self._abouts.get(peer, {}) if peer in self._peers else {}
+
+    def refusal(self, peer: str) -> str:
+        return self._refusals.get(peer, "") if peer in self._entry_point.open else ""
 
     def is_up(self, peer: str) -> bool:
         return peer in self._up

@@ -60,6 +60,8 @@ class Link:
     def __post_init__(self) -> None:
         self.liveness = PeerLiveness()
         self.problem = ""
+        self.refusal = ""
+        """The code with which the peer refused the last connection, or ""."""
         self.peer_boot = b""
         self.up = False
         self.up_since_s = 0.0
@@ -234,6 +236,7 @@ class Link:
                 timer.cancel()
             if not connection.closed.done():
                 connection.close(Refusal(Code.CLOSING, "the host is closing"))
+            self.refusal = connection.refusal
             self._go_down()
 
     async def _dial(self, address: str, connection: OutboundConnection) -> None:

@@ -319,6 +319,11 @@ class Mesh:
         """Whether a peer has refused this host as removed since a link last came up."""
         return self._shared is not None and self._shared.is_removed
 
+    def refusal(self, peer: str) -> str:
+        """Return the `Code` with which `peer` refuses this host's connections, or ""."""
+        link = self._links.get(peer)
+        return "" if link is None or link.up else link.refusal
+
     def is_up(self, peer: str) -> bool:
         """Whether this host can send to `peer`."""
         link = self._links.get(peer)

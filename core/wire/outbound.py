@@ -99,6 +99,8 @@ class OutboundConnection(asyncio.Protocol):
         self._established = False
         self._over = False
         self._tell = False
+        self.refusal = ""
+        """The code with which the peer refused this host, unless that is transient."""
         self._notices = 0
         self.closed: asyncio.Future[None] = shared.loop.create_future()
 
@@ -128,6 +130,7 @@ class OutboundConnection(asyncio.Protocol):
                 else:
                     code, text = decode_reason(payload)
                     self._tell = code not in PASSING
+                    self.refusal = code if self._tell else ""
                     self._shared.is_removed |= code == Code.REMOVED
                     self.fail(f"{self._link.peer} refused the connection: {text} ({code})")
                 if self._over:

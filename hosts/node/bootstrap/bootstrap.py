@@ -4,7 +4,8 @@ Invariants:
 - A group is created only when every host in the settings has answered and is empty. With
   `found=True`, hosts that do not answer are skipped.
 - The host with the lowest ID creates the group. The others adopt the configuration that it sends.
-- A host that finds a peer with a log never creates a second group. It waits to be added.
+- A host that finds a peer with a log never creates a second group. It waits to be added. So does a
+  host that a peer refuses as unknown.
 
 `decide` is a pure function, which `Bootstrap` calls again after every change.
 """
@@ -22,6 +23,7 @@ from quorate.core.raft.driver import RaftDriver
 from quorate.core.raft.journal_records import BASE_INDEX
 from quorate.core.raft.members import Configuration, Member
 from quorate.core.system.clock import NO_TIMER, Clock, Timer
+from quorate.core.wire.handshake import Code
 from quorate.core.wire.limits import Lane
 from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.peer_metadata import PeerMetadata
@@ -55,6 +57,7 @@ def decide(
     *,
     ahead: bool,
     waited_s: float,
+    refusals: Mapping[str, str] = frozendict(),
 ) -> Verdict:
     """Decide whether this host creates the group now.
 
@@ -65,6 +68,7 @@ def decide(
             that has not answered.
         ahead: Whether this host may bootstrap without the hosts that have not answered.
         waited_s: How long this host has been waiting.
+        refusals: The code with which each host refuses this host's connections, if it does.
     """
     held = [host for host, about in answers.items() if about is not None and not _is_empty(about)]
     if held:
@@ -76,6 +80,17 @@ def decide(
         )
     missing = [host for host, about in answers.items() if about is None]
     empty = {host: str(about["folder"]) for host, about in answers.items() if about is not None}
+    if strangers := [host for host in missing if refusals.get(host) == Code.UNKNOWN]:
+        return Verdict(
+            f"{_and(strangers)} {_have(strangers)} answered that this host is not a member. To "
+            f"join a running cluster, start this host with `--join` and run `quorate member add "
+            f"{me} ADDRESS`. For a new cluster, give all hosts the same `peers`"
+        )
+    if (refusing := [host for host in missing if refusals.get(host)]) and not ahead:
+        return Verdict(
+            f"{_and(refusing)} {_have(refusing)} refused this host, and may hold this cluster's "
+            "data: check the addresses, `cluster`, and the certificates or the secret"
+        )
     if missing and not ahead:
         return Verdict(
             f"{_and(missing)} {_have(missing)} not answered, and may hold this cluster's data: a "
@@ -326,7 +341,11 @@ class Bootstrap:
             )
         answers = {host: self._about(host) for host in self._peers if host != self._host_id}
         folder, ahead = self._journal.folder_id, self._settings.found
-        return decide(self._host_id, folder, answers, ahead=ahead, waited_s=waited_s)
+        assert self._mesh is not None
+        refusals = {host: self._mesh.refusal(host) for host in answers}
+        return decide(
+            self._host_id, folder, answers, ahead=ahead, waited_s=waited_s, refusals=refusals
+        )
 
     def _found(self, folders: Mapping[str, str]) -> None:
         members = [
