@@ -49,7 +49,8 @@ class Change:
 
     `kind` is add (with `role`), promote (with `folder`), remove, readdress or renew. Renew demotes
     a voter that has lost its folder to staging. With `force`, absent voters are first demoted to
-    staging if a removal would otherwise leave no responsive majority.
+    staging if a removal would otherwise leave no responsive majority. A `dry_run` is confirmed or
+    refused like the change, but appends nothing.
     """
 
     kind: Literal["add", "promote", "remove", "readdress", "renew"]
@@ -58,6 +59,7 @@ class Change:
     role: Role = "staging"
     folder: str = ""
     force: bool = False
+    dry_run: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -176,13 +176,16 @@ class Membership:
         return False
 
     def _start(self, change: Change, after: Configuration, done: Done) -> None:
+        if change.dry_run:
+            done(None)
+            return
         node = self._node
         index = node.journal.last_index + 1
         if change.kind == "remove" and change.id in self._leadership.progress:
             self.farewells[change.id] = (index, node.clock.monotonic() + FAREWELL_S)
         elif change.kind == "add":
             self._forget_removed(change.id)
-        elif change.kind == "renew":
+        elif change.kind == "renew" and node.configuration.is_voter(change.id):
             node.on_notice(
                 f"host {change.id} came back with another data folder: it has lost its data, and "
                 "is re-added as a non-voting member until it has caught up"

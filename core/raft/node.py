@@ -102,7 +102,7 @@ class RaftNode(NodeState):
         """
         if peer in self.leadership.progress or not self.configuration.members:
             return True
-        may_lead = message["type"] == "append" and message["term"] >= self.term
+        may_lead = message["type"] in ("append", "timeout_now") and message["term"] >= self.term
         return may_lead or message["type"] in FROM_STRANGERS
 
     def _is_another_group(self, peer: str, theirs: str) -> bool:

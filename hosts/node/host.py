@@ -688,6 +688,7 @@ class Host(Client, PublicApi):
         seconds = REMOVE_TIMEOUT_S if timeout is None else timeout
         loop = asyncio.get_running_loop()
         clients, work = self.members.clients, self.members.work
+        await self.members.check_removal(self.id, seconds)
         try:
             await work.run(self.settings.drain_timeout_s)
             until = loop.time() + seconds

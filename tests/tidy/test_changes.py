@@ -70,6 +70,7 @@ OTHERWISE = {
     "Members.keep_addresses": "asks until the group knows",
     "Members.transfer": "see Host.transfer_leadership",
     "Members.ask_leader": "what all others use",
+    "Members.check_removal": "changes nothing",
     "Host.request": "one attempt, as over HTTP; the caller repeats it under its request ID",
     "Host.start": "of this host",
     "Host.stop": "of this host",

@@ -24,6 +24,7 @@ from quorate.core.errors import (
     QuorateError,
     Refused,
     Unavailable,
+    Unsupported,
 )
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.rpc import Reply
@@ -40,9 +41,11 @@ from quorate.hosts.settings.config import check_host_id
 from quorate.hosts.settings.default_timeouts import REMOVE_TIMEOUT_S
 
 CHANGE = "change_members"
+CHECK_REMOVAL = "check_removal"
 TRANSFER = "transfer"
 RETRY_S = 0.1
 CHANGE_TIMEOUT_S = 10.0
+TRANSFER_TIMEOUT_S = 2.0
 ANNOUNCE_TIMEOUT_S = 2.0
 CHECK_S = 1.0
 
@@ -61,7 +64,7 @@ class Members(PublicApi):
     Any host can make a change, because it forwards the request to the leader.
     """
 
-    _quorate_hidden = "announce ask_leader clients keep_addresses work"
+    _quorate_hidden = "announce ask_leader check_removal clients keep_addresses work"
 
     def __init__(
         self, runtime: Runtime, *, check: Callable[[], None], wait_until: WaitUntil
@@ -74,9 +77,10 @@ class Members(PublicApi):
         """New addresses that members reported to this host, to be forwarded to the leader."""
         self._hand_over = HandOver(runtime)
         self.clients = ClientRedirector(runtime)
-        self.work = WorkHandOver(runtime)
+        self.work = WorkHandOver(runtime, self.clients.stay)
         runtime.group.versions.on_rejected = runtime.changes.notify
         runtime.group.requests.handle(CHANGE, self._on_change)
+        runtime.group.requests.handle(CHECK_REMOVAL, self._on_check_removal)
         runtime.group.requests.handle(TRANSFER, self._on_transfer)
 
     def list(self) -> list[Member]:
@@ -206,15 +210,16 @@ class Members(PublicApi):
     ) -> None:
         """Remove a member, which may be the leader or this host.
 
-        A reachable member first sends its clients and agents to other hosts and lets its running
-        work finish, within half of `timeout`. It then hands over the store keys that no other
-        member has. Once it learns of its removal, it rejects calls. An unreachable member hands
-        nothing over. Its removal is refused if it has the last copy of some keys, and otherwise
-        loses only the updates that it never replicated.
+        The leader first checks that a majority would remain. A reachable member then sends its
+        clients and agents to other hosts and lets its running work finish, within half of
+        `timeout`. It hands over its leadership, and the store keys that no other member has. Once
+        it learns of its removal, it rejects calls. An unreachable member hands nothing over. Its
+        removal is refused if it has the last copy of some keys, and otherwise loses only the
+        updates that it never replicated.
 
         Args:
             host_id: The ID of the member.
-            force: Skip both preparatory steps. Store keys and updates that only this member has
+            force: Skip the handover. Store keys and updates that only this member has
                 are lost, including the eventual state of agents. If the remaining voters would lack
                 a reachable majority, also demote as many unreachable voters as necessary. Until
                 they have caught up, strong writes are on fewer disks and are lost with those disks.
@@ -250,13 +255,19 @@ class Members(PublicApi):
     async def _remove(self, host_id: str, timeout_s: float, *, force: bool) -> None:
         now = asyncio.get_running_loop().time
         until = now() + timeout_s
+        if not force:
+            await self.check_removal(host_id, timeout_s)
         try:
             if not force:
+                left_s = until - now()
                 await asyncio.gather(
-                    self.clients.before_removing(host_id, timeout_s / 2),
-                    self.work.before_removing(host_id, timeout_s / 2, timeout_s),
+                    self.clients.before_removing(host_id, left_s / 2),
+                    self.work.before_removing(host_id, left_s / 2, left_s),
                 )
                 await self._hand_over.before_removing(host_id, until - now())
+                if self._group.leader == host_id:
+                    with suppress(QuorateError):  # a leader can also commit its own removal
+                        await self._transfer(None, min(TRANSFER_TIMEOUT_S, (until - now()) / 2))
             await self._change(Change("remove", host_id, force=force), until - now())
         except QuorateError:
             self.work.after_failed_removal(host_id)
@@ -265,6 +276,15 @@ class Members(PublicApi):
             with suppress(QuorateError):  # the next `add` deletes what is left
                 members = self._runtime.configuration.ids - {host_id}
                 await host_overrides.prune(self._group, members, max(0.0, until - now()))
+
+    async def check_removal(self, host_id: str, timeout_s: float) -> None:
+        """Raise the error with which the leader would refuse to remove a voter now."""
+        try:
+            await self.ask_leader(CHECK_REMOVAL, [host_id], timeout_s)
+        except Unsupported:
+            pass  # a leader of the previous release checks only the removal itself
+        except OutcomeUnknown as error:
+            raise NotCommitted(f"host {host_id!r} was not removed: {error}") from error
 
     async def _was(self, host_id: str, request_id: str | None, left_s: float) -> list[str]:
         """Return [folder ID] of the member at the request's first attempt. Raises `NotFound`."""
@@ -512,12 +532,13 @@ class Members(PublicApi):
         def done(error: Exception | None) -> None:
             if isinstance(error, NotLeader) and kind == "readdress" and host_id == peer:
                 self._moved[peer] = address  # this host may reach the leader when the peer cannot
-            if isinstance(error, NotNow):
-                reply(NotCommitted(str(error)))  # the caller retries
-            else:
-                _answer(reply, error)
+            _answer(reply, error)
 
         self._runtime.raft.change_members(change, done)
+
+    def _on_check_removal(self, peer: str, args: list[Any], reply: Reply) -> None:
+        change = Change("remove", str(args[0]), dry_run=True)
+        self._runtime.raft.change_members(change, partial(_answer, reply))
 
     def _on_transfer(self, peer: str, args: list[Any], reply: Reply) -> None:
         (target,) = args
@@ -527,6 +548,8 @@ class Members(PublicApi):
 def _answer(reply: Reply, error: Exception | None) -> None:
     if error is None:
         reply(True)
+    elif isinstance(error, NotNow):
+        reply(NotCommitted(str(error)))  # the caller retries
     elif isinstance(error, QuorateError):
         reply(error)
     else:

@@ -7,6 +7,7 @@ work.stay [] -> None
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -25,10 +26,14 @@ WATCH_S: Final = 0.5
 
 
 class WorkHandOver:
-    """Hands over this host's work, and asks other hosts to hand over theirs."""
+    """Hands over this host's work, and asks other hosts to hand over theirs.
 
-    def __init__(self, runtime: Runtime) -> None:
+    `stay_for_clients` is called when a removal of this host is abandoned.
+    """
+
+    def __init__(self, runtime: Runtime, stay_for_clients: Callable[[], None]) -> None:
         self._runtime = runtime
+        self._stay_for_clients = stay_for_clients
         self._tasks = TaskSet(runtime.group.own_loop, "hand over work")
         self._timer = NO_TIMER
         self._work: asyncio.Future[Any] | None = None
@@ -49,13 +54,15 @@ class WorkHandOver:
                 raise
 
     def stay(self) -> None:
-        """Take work again, because the removal was abandoned."""
+        """Take clients, keys and work again, because the removal was abandoned."""
         runtime = self._runtime
         if not runtime.group.is_removed() and runtime.departure.abandon():
             self._timer.cancel()
             work, self._work = self._work, None
             if work is not None:
                 work.cancel()  # a drain that began later would be taken for a stop
+            self._stay_for_clients()
+            runtime.stores.stay()
             runtime.queues.workers.resume()
             runtime.topics.wake_groups()
             runtime.agents.shutdown.stay()
@@ -63,9 +70,6 @@ class WorkHandOver:
     async def before_removing(self, host_id: str, work_s: float, removal_s: float) -> None:
         """Ask a host to hand over its work. A host that is down or too old is skipped."""
         runtime = self._runtime
-        voters = [voter for voter in runtime.configuration.voters if voter != host_id]
-        if 2 * sum(map(self._reaches, voters)) <= len(voters):
-            return  # the leader will refuse the removal
         # `Host.leave` has handed over its work already.
         if host_id != runtime.host_id or not runtime.departure.expects_removal:
             await self._ask(host_id, HAND_OVER, [work_s, removal_s], work_s)
