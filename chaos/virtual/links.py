@@ -14,7 +14,7 @@ from quorate.chaos.virtual.time import Process
 from quorate.core.errors import InvariantBroken
 from quorate.core.values import codec
 from quorate.core.wire.frames import ProtocolError
-from quorate.core.wire.handshake import Code, Refusal
+from quorate.core.wire.handshake import PASSING, Code, Refusal
 from quorate.core.wire.limits import Lane
 from quorate.core.wire.peer_metadata import PeerMetadata
 
@@ -65,7 +65,7 @@ class VirtualLinks:
         self._abouts: dict[str, PeerMetadata] = {}
         self._up: dict[str, None] = {}
         self._problems: dict[str, str] = {}
-        self._refusals: dict[str, Code] = {}
+        self._refusals: dict[str, str] = {}
         self._overrides: dict[str, str] = {}
         self._unsent = 0
         self.is_removed = False
@@ -107,7 +107,10 @@ class VirtualLinks:
             self._on_down(peer)
 
     async def who_is_at(self, address: str) -> str:
-        raise OSError("in virtual time hosts are reached by their ids: list them in peers")
+        for links in self._entry_point.open.values():
+            if links.address == address:
+                return links.host_id
+        raise OSError("nobody listens there; in virtual time, the address of host a is a:1")
 
     def set_override(self, peer: str, address: str | None) -> None:
         """Override a peer's address. No other address exists here, so this disconnects the peer."""
@@ -130,7 +133,7 @@ class VirtualLinks:
         theirs: PeerMetadata = {} if other is None else other.tell()
         self._refusals.pop(peer, None)
         if refusal is not None:
-            self._refusals[peer] = refusal.code
+            self._refusals[peer] = "" if refusal.code in PASSING else refusal.code
             self.is_removed |= refusal.code is Code.REMOVED
             problem = refusal.text
         else:
@@ -153,8 +156,10 @@ class VirtualLinks:
         """Accept a connection from `peer`, or return the refusal."""
         if why_not := self._why_not(peer, about):
             return Refusal(Code.CLUSTER, why_not)
-        if peer not in self._peers and self._on_stranger and self._on_stranger(peer, about) is True:
-            return Refusal(Code.REMOVED, f"host {peer!r} was removed from the cluster")
+        if peer not in self._peers and self._on_stranger:
+            refusal = self._on_stranger(peer, about)
+            if isinstance(refusal, Refusal):
+                return refusal
         if peer not in self._peers:
             return Refusal(Code.UNKNOWN, f"host {peer!r} is not a known peer here")
         self._incarnation.call_soon(lambda: self.meet(peer, about))

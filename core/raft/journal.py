@@ -58,6 +58,7 @@ class Journal(PySyncObjJournal):
         self.folder_id = folder_id
         self.doubt = ""
         self.is_new = False
+        self.ticket = ""
         self.on_add: Callable[[bytes], None] | None = None
         """Called with each entry's command before the entry is staged."""
         self._engine = engine
@@ -313,6 +314,12 @@ class Journal(PySyncObjJournal):
             self.is_new = is_new
             self._buffer.change("meta", b"new", codec.dumps(is_new))
 
+    def set_ticket(self, ticket: str) -> None:
+        """Record the ticket with which this host may rejoin after leaving, or "" for none."""
+        if ticket != self.ticket:
+            self.ticket = ticket
+            self._buffer.change("meta", b"ticket", codec.dumps(ticket))
+
     def touch(self) -> None:
         """Stage a write without entries, to store the commit index or to measure the disk."""
         self._stage_hard()
@@ -394,6 +401,7 @@ class Journal(PySyncObjJournal):
         self._term_starts, self._terms = recovered.term_starts, recovered.terms
         self._configurations = recovered.configurations
         self.is_new = recovered.is_new
+        self.ticket = recovered.ticket
         self.last_index = self.durable_last = recovered.last_index
         self._commit = max(min(recovered.commit, recovered.chained_to), self.base_index)
         self._cache.restart(self.last_index + 1)

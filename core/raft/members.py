@@ -47,13 +47,13 @@ class Member:
 class Change:
     """A requested membership change.
 
-    `kind` is add (with `role`), promote (with `folder`), remove, readdress or renew. Renew demotes
-    a voter that has lost its folder to staging. With `force`, absent voters are first demoted to
-    staging if a removal would otherwise leave no responsive majority. A `dry_run` is confirmed or
-    refused like the change, but appends nothing.
+    `kind` is add (with `role`), promote (with `folder`), demote (to a learner), remove, readdress
+    or renew. Renew makes a member staging, such as a voter that has lost its folder. With `force`,
+    absent voters are first demoted to staging if a removal would otherwise leave no responsive
+    majority. A `dry_run` is confirmed or refused like the change, but appends nothing.
     """
 
-    kind: Literal["add", "promote", "remove", "readdress", "renew"]
+    kind: Literal["add", "promote", "demote", "remove", "readdress", "renew"]
     id: str
     address: str = ""
     role: Role = "staging"
@@ -186,8 +186,9 @@ def changed(configuration: Configuration, change: Change) -> Configuration:
         raise MembershipRefused(
             f"host {change.id!r} is the last voter; add another before removing it"
         )
-    elif change.kind == "renew":
-        others.append(replace(present, role="staging", folder=""))
+    elif change.kind != "remove":
+        role = "staging" if change.kind == "renew" else "learner"
+        others.append(replace(present, role=role, folder=""))
     return Configuration.of(others, configuration.group)
 
 

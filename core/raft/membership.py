@@ -60,7 +60,7 @@ class Membership:
         """Do the leader's periodic checks of the membership."""
         self._advance_request(now)
         self._check_folders(now)
-        self._promote_staging(now)
+        self._promote_staging()
         self._leave_if_removed()
         for peer in [p for p, (_, until) in self.farewells.items() if now >= until]:
             self._forget_removed(peer)
@@ -301,22 +301,28 @@ class Membership:
         if self.farewells.pop(peer, None) is not None:
             self._leadership.untrack(peer)
 
-    def _promote_staging(self, now: float) -> None:
+    def _promote_staging(self) -> None:
         """Make voters of staging members that have caught up."""
-        node = self._node
-        for member in node.configuration.members:
-            progress = self._leadership.progress.get(member.id)
-            if member.role != "staging" or progress is None or progress.mode is not Mode.REPLICATE:
-                continue
-            lag = node.journal.last_index - progress.match
-            alive = now - progress.heard_at < node.settings.election_min_s
-            if (
-                alive
-                and lag <= node.settings.staging_lag_entries_max
-                and self._change_refusal() is None
-            ):
-                self.change_members(Change("promote", member.id), lambda _: None)
+        for member in self._node.configuration.members:
+            if member.role == "staging" and self.is_caught_up(member.id):
+                if self._change_refusal() is None:
+                    self.change_members(Change("promote", member.id), lambda _: None)
                 return
+
+    def is_caught_up(self, peer: str) -> bool:
+        """Return whether a follower answers, and is close enough to the log's end to vote."""
+        node, progress = self._node, self._leadership.progress.get(peer)
+        return (
+            progress is not None
+            and progress.mode is Mode.REPLICATE
+            and self.silent_s(peer) < node.settings.election_min_s
+            and node.journal.last_index - progress.match <= node.settings.staging_lag_entries_max
+        )
+
+    def silent_s(self, host_id: str) -> float:
+        """Return how long a member has not answered this leader, or 0 for the leader itself."""
+        progress = self._leadership.progress.get(host_id)
+        return 0.0 if progress is None else self._node.clock.monotonic() - progress.heard_at
 
     def _leave_if_removed(self) -> None:
         """Hand over and step down if a committed configuration has taken this leader's vote."""

@@ -117,8 +117,10 @@ class InboundConnections:
         if why_not:
             return Refusal(Code.CLUSTER, why_not)
         peer, on_stranger = established.host_id, self._hooks.on_stranger
-        if peer not in self._peers and on_stranger and on_stranger(peer, established.about) is True:
-            return Refusal(Code.REMOVED, f"host {peer!r} was removed from the cluster")
+        if peer not in self._peers and on_stranger:
+            refusal = on_stranger(peer, established.about)
+            if isinstance(refusal, Refusal):
+                return refusal
         state = self._peers.get(peer)
         if state is None:
             return Refusal(Code.UNKNOWN, f"host {peer!r} is not a known peer here")

@@ -47,8 +47,7 @@ class Mesh:
       connection.
     - `why_not(peer, about)` returns why an authenticated host is refused, or "" to accept it.
     - `on_stranger(peer, about)` runs for an authenticated host that is not a peer. The host is
-      refused unless the hook calls `add_peer`. If the hook returns True, the host is told that it
-      was removed.
+      refused unless the hook calls `add_peer`. The hook may return the `Refusal` to send.
     - `on_peer_up(peer)` and `on_peer_down(peer)` report whether this host can send to the peer.
     - `on_peer_problem(peer, text)` reports a problem for the operator.
     - `on_fatal(error)` receives any other exception from `on_message`, which is a bug.

@@ -217,7 +217,18 @@ def _host(commands: Subparsers) -> None:
         metavar="N",
         help="postpone an upgrade: use no command version above N until it is finalized",
     )
-    host.add_argument("--join", action="store_true", help="wait to be added to a running cluster")
+    host.add_argument(
+        "--join",
+        nargs="?",
+        const=True,
+        metavar="HOST:PORT",
+        help="ask the member at this peer address to add this host; without one, wait to be added",
+    )
+    host.add_argument(
+        "--leave-on-stop",
+        action="store_true",
+        help="leave the cluster at a graceful stop, and rejoin at the next start",
+    )
     host.add_argument(
         "--found",
         action="store_true",

@@ -25,6 +25,7 @@ PLAIN = (
     "secret",
     "admin",
     "founders",
+    "join",
     "command_version_max",
 )
 TLS = {
@@ -37,7 +38,7 @@ def gather(args: argparse.Namespace) -> dict[str, Any]:
     """Return `id`, `data` and the host's keyword arguments. Raises `ConfigError`."""
     given = {name: value for name in PLAIN if (value := getattr(args, name)) is not None}
     values = (load_toml(args.config) if args.config else {}) | given
-    for name in ("join", "found", "restored", "admin_tls_proxy", "audit_data_writes"):
+    for name in ("leave_on_stop", "found", "restored", "admin_tls_proxy", "audit_data_writes"):
         if getattr(args, name):
             values[name] = True
     if args.secret_file:

@@ -58,6 +58,8 @@ from quorate.hosts.node.health.collect import HealthCollector
 from quorate.hosts.node.health.damage_monitor import monitor_damage
 from quorate.hosts.node.health.status import statistics_of, status_of
 from quorate.hosts.node.membership.discovery import discover
+from quorate.hosts.node.membership.joining import ask_to_join
+from quorate.hosts.node.membership.leaving import leave_cluster
 from quorate.hosts.node.membership.members import Members
 from quorate.hosts.node.membership.store_handover import hand_over_stores
 from quorate.hosts.node.partition.partition import Partition
@@ -143,7 +145,7 @@ class Host(Client, PublicApi):
         if peers and host_id not in peers and not self.settings.join:
             raise ConfigError(
                 f"peers does not name this host {host_id!r} (it names {', '.join(sorted(peers))}); "
-                "add it, or set join=True to join a running cluster"
+                "add it, or set join='host:port' to join a running cluster"
             )
         own = peers.get(host_id)
         self._listen = own if own and "listen" not in settings else self.settings.listen
@@ -253,8 +255,10 @@ class Host(Client, PublicApi):
             if (address := self.settings.admin) is not None:
                 self._admin = await import_module(ADMIN_MODULE).start_server(self, address)
                 self.admin_address = self._admin.address
-            work = self.members.keep_addresses()
-            self._background.append(start_task(loop, work, name="update addresses"))
+            work = self.members.maintain()
+            self._background.append(start_task(loop, work, name="maintain members"))
+            if runtime.bootstrap.ticket:
+                self._background.append(start_task(loop, ask_to_join(runtime), name="join"))
             if runtime.disk.files():  # a simulated folder has none
                 work = monitor_damage(runtime, self.survey, self.members)
                 self._background.append(start_task(loop, work, name="monitor damage"))
@@ -667,17 +671,17 @@ class Host(Client, PublicApi):
     async def leave(self, *, timeout: float | None = None) -> None:
         """Remove this host from the cluster gracefully. Call `stop` afterwards.
 
-        The host first lets its running steps, jobs and handlers finish, and moves its agents
-        (`drain_timeout_s`). It then sends its clients to other hosts, hands over its store keys and
-        leaves the Raft group. Between the last two steps it rejects store updates, because no other
-        host would receive them.
+        Once the leader has checked that a majority would remain, the host lets its running steps,
+        jobs and handlers finish, and moves its agents (`drain_timeout_s`). It then sends its
+        clients to other hosts, hands over its store keys and leaves the Raft group. Between the
+        last two steps it rejects store updates, because no other host would receive them.
 
         After an error the host keeps its data and continues to serve. If the error's `outcome` is
         "unknown", the host may have been removed anyway. It then learns of the removal and rejects
         calls.
 
         Args:
-            timeout: Seconds to wait once the work is handed over, 60 by default.
+            timeout: Seconds to wait for the check, and again after the work, 60 by default.
 
         Raises:
             Timeout: The keys were not handed over in time. The message names the store, the key and
@@ -798,7 +802,7 @@ class Host(Client, PublicApi):
         return await self._runtime.own_loop.bring(lambda: _outcome(ended))
 
     async def stop(self, *, hand_over: bool = True) -> None:
-        """Stop the host gracefully. It remains a member of the cluster.
+        """Stop the host gracefully. It remains a member, unless `leave_on_stop` is set.
 
         The host answers its clients and sends them to other hosts (`client_grace_s`). It lets its
         running steps, jobs and handlers finish, and moves its agents (`drain_timeout_s`). A SIGTERM
@@ -877,8 +881,11 @@ class Host(Client, PublicApi):
                     await shutdown.hand_over(runtime)
                 flush = graceful and self.failure is None
                 await runtime.end_work(hand_back=flush)
-                if graceful and hand_over:
-                    await hand_over_stores(runtime)  # after the agents' last update
+                # After the agents' last update.
+                if flush and hand_over and self.settings.leave_on_stop:
+                    await leave_cluster(runtime, self.members)
+                elif graceful and hand_over:
+                    await hand_over_stores(runtime)
                 await runtime.close(flush=flush)
         finally:
             self.state = "stopped" if self.failure is None else "failed"

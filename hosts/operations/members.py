@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Annotated, Any, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
-from quorate.core.errors import QuorateError
 from quorate.hosts.operations.call import Call
 from quorate.hosts.operations.cluster import Member, view_of
 from quorate.hosts.operations.fields import Empty, Word
 from quorate.hosts.operations.formatting import tables
 from quorate.hosts.operations.health import Finding
 from quorate.hosts.operations.operation import Argument, Command, Operation
-from quorate.hosts.settings.default_timeouts import REMOVE_TIMEOUT_S
+from quorate.hosts.settings.default_timeouts import REMOVE_TIMEOUT_S, SILENT_S
 
 SECTION = "Host and cluster"
 MEMBER = "/v1/members/{member}"
@@ -27,18 +25,34 @@ class OneMember(Struct):
     member: Annotated[str, "The host ID"]
 
 
+class KeepVoters(Struct):
+    count: Annotated[int, "The number of voters, or 0 to turn this off"]
+    silent_s: Annotated[float, "Seconds of silence after which a voter is replaced"] = SILENT_S
+
+
 class Members(Struct):
     leader: str | None
     members: list[Member]
+    keep_voters: KeepVoters | UnsetType = UNSET
+
+
+def _keeping(rule: Any) -> str:
+    if rule is None:
+        return "the cluster keeps no number of voters"
+    count, silent_s = rule["count"], rule["silent_s"]
+    return f"the cluster keeps {count} voters, and replaces one that is silent for {silent_s:g} s"
+
+
+def _show_members(body: Any, _: object) -> str:
+    table = tables.members(body["members"], body["leader"])
+    return f"{table}\n{_keeping(body['keep_voters'])}" if "keep_voters" in body else table
 
 
 @Operation(
     "members.list",
     "GET /v1/members",
     python="Members.list",
-    command=Command(
-        "member list", show=lambda body, _: tables.members(body["members"], body["leader"])
-    ),
+    command=Command("member list", show=_show_members),
     response=Members,
     waits=False,
 )
@@ -48,7 +62,10 @@ async def list_members(call: Call, request: Empty) -> dict[str, Any]:
     The list is this host's own view, so it needs no quorum.
     """
     view = view_of(call.host)
-    return {"leader": view.get("leader"), "members": view["members"]}
+    body = {"leader": view.get("leader"), "members": view["members"]}
+    if rule := call.host.members.voters.rule:
+        body["keep_voters"] = rule._asdict()
+    return body
 
 
 class AddMember(Struct):
@@ -84,11 +101,11 @@ async def add(call: Call, request: AddMember) -> Addressed:
     """Add a member.
 
     Start the new host with `--join` first, and pass its peer address. It joins without a vote, and
-    a `voter` gets its vote once it has caught up.
+    a `voter` gets its vote once it has caught up. Repeating the request is harmless.
     """
     role = request.role or "voter"
-    await call.host.members.add(request.id, request.address, role=role, **call.change)
-    return Addressed(request.id, request.address, role)
+    member = await call.host.members.add(request.id, request.address, role=role, **call.change)
+    return Addressed(member.id, member.address, member.role)
 
 
 @Operation(
@@ -133,13 +150,59 @@ async def remove(call: Call, request: RemoveMember) -> Removed:
 
     Responds with 409 if that would discard the last copy of store keys, unless `force` is set.
     """
-    from quorate.hosts.node.membership.client_redirect import ADMIN_NAMESPACE
-
     await call.host.members.remove(request.member, force=request.force, **call.change)
-    with suppress(QuorateError):
-        addresses = call.host.kv.namespace(ADMIN_NAMESPACE, reserved=True)
-        await addresses.delete(request.member, timeout=call.timeout)
     return Removed(request.member)
+
+
+class ReplaceMember(OneMember):
+    id: Annotated[Word, "The ID of the new host"]
+    address: Address
+
+
+@Operation(
+    "members.replace",
+    f"POST {MEMBER}/replace",
+    python="Members.replace",
+    timeout_s=REMOVE_TIMEOUT_S,
+    command=Command(
+        "member replace",
+        Argument("member", metavar="OLD"),
+        Argument("id", metavar="NEW"),
+        ADDRESS,
+        "--request-id",
+        show="{id} has replaced {member}",
+    ),
+    role="admin",
+)
+async def replace(call: Call, request: ReplaceMember) -> Addressed:
+    """Replace a member by a new voter.
+
+    Start the new host with `--join` first. The steps run in the safe order for a live or a dead
+    member. After an error, repeat the request to resume it.
+    """
+    members = call.host.members
+    member = await members.replace(request.member, request.id, request.address, **call.change)
+    return Addressed(member.id, member.address, member.role)
+
+
+@Operation(
+    "members.keep_voters",
+    "PUT /v1/members:voters",
+    python="Members.keep_voters",
+    command=Command(
+        "member keep-voters",
+        "count --silent-s:silent_s --request-id",
+        show=lambda body, _: _keeping(body if body["count"] else None),
+    ),
+    role="admin",
+)
+async def keep_voters(call: Call, request: KeepVoters) -> KeepVoters:
+    """Set how many voters the cluster keeps.
+
+    The leader then gives the vote of a silent voter to a learner that has caught up.
+    """
+    await call.host.members.keep_voters(request.count, silent_s=request.silent_s, **call.change)
+    return request
 
 
 class OkToStop(Struct):

@@ -78,7 +78,10 @@ class Settings(PublicApi):
             DNS.
         founders: With DNS discovery, a new cluster is bootstrapped when exactly this many hosts are
             found.
-        join: Wait to be added to a running cluster, and never bootstrap a new one.
+        join: Join a running cluster, and never bootstrap a new one. With the "address:port" of a
+            member, the host asks to be added. With True, it waits for `quorate member add`.
+        leave_on_stop: Leave the cluster at a graceful stop if enough voters remain, and rejoin at
+            the next start.
         found: Bootstrap a new cluster without the hosts in `peers` that do not answer. If one of
             those has data of the cluster, the result is two clusters whose hosts reject each other.
         restored: The data folder was put back from a volume snapshot or a disk image, which the
@@ -156,7 +159,8 @@ class Settings(PublicApi):
     advertise: str | None = None
     peers: Mapping[str, str] | str = field(default_factory=dict[str, str])
     founders: int = 3
-    join: bool = False
+    join: bool | str = False
+    leave_on_stop: bool = False
     found: bool = False
     restored: bool = False
     dial: Mapping[str, str] = field(default_factory=dict[str, str])
@@ -230,6 +234,10 @@ class Settings(PublicApi):
                     f'the value for peer {host_id!r} is not an address: write "host:port", as '
                     '"127.0.0.1:7401" or "[::1]:7401"'
                 )
+        if isinstance(self.join, str) and not _can_be_dialled(self.join):  # it may be a secret
+            raise ConfigError(
+                'join must be True, or the peer address of one member, such as "a.example:7401"'
+            )
         if self.advertise is not None:
             host, _port = addresses.parse(self.advertise)
             if addresses.is_wildcard(host):
@@ -334,6 +342,13 @@ def _is_address(value: object) -> bool:
     except ConfigError:
         return False
     return not re.search("[@?#]", str(value))
+
+
+def _can_be_dialled(address: str) -> bool:
+    if not _is_address(address):
+        return False
+    host, port = addresses.parse(address)
+    return port != 0 and not addresses.is_wildcard(host)
 
 
 def suggestion(key: str, known: Iterable[str]) -> str:

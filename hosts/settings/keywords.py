@@ -21,7 +21,8 @@ class HostSettings(TypedDict, total=False):
     advertise: str | None
     peers: Mapping[str, str] | str
     founders: int
-    join: bool
+    join: bool | str
+    leave_on_stop: bool
     found: bool
     restored: bool
     dial: Mapping[str, str]

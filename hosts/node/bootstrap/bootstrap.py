@@ -33,6 +33,8 @@ from quorate.hosts.node.logs.reporter import listed
 from quorate.hosts.settings.config import Settings
 
 FOUND = "found"
+TICKET = "join"
+"""The handshake key with which a host asks to be added; see `membership/joining.py`."""
 AHEAD_AFTER_S = 3.0
 """With `found=True`, how long to wait for a host that does not answer."""
 CHECK_S = 0.25
@@ -83,8 +85,8 @@ def decide(
     if strangers := [host for host in missing if refusals.get(host) == Code.UNKNOWN]:
         return Verdict(
             f"{_and(strangers)} {_have(strangers)} answered that this host is not a member. To "
-            f"join a running cluster, start this host with `--join` and run `quorate member add "
-            f"{me} ADDRESS`. For a new cluster, give all hosts the same `peers`"
+            "join a running cluster, start this host with `--join ADDRESS`, the peer address of "
+            "a member. For a new cluster, give all hosts the same `peers`"
         )
     if (refusing := [host for host in missing if refusals.get(host)]) and not ahead:
         return Verdict(
@@ -150,6 +152,8 @@ class Bootstrap:
         self._mesh: Links | None = None
         self._peers: Mapping[str, str] = {}
         self._unfound = "it has not been resolved yet"
+        self.join_problem = ""
+        """Why the host at the `join` address cannot be asked, or ""."""
 
     def start(self, driver: RaftDriver, mesh: Links, peers: Mapping[str, str]) -> None:
         """Start bootstrapping.
@@ -165,6 +169,17 @@ class Bootstrap:
     @property
     def _configuration(self) -> Configuration:
         return latest_configuration(self._journal)
+
+    @property
+    def ticket(self) -> str:
+        """This host's ticket while it asks to be added, or "".
+
+        Only a new folder and one that has left by itself have a ticket.
+        """
+        is_new = not self._configuration.members and not self._quarantine
+        if is_new and isinstance(self._settings.join, str):
+            return self._journal.folder_id
+        return self._journal.ticket
 
     def about(self) -> dict[str, str | int]:
         """Return the handshake fields about this host's folder and group."""
@@ -320,6 +335,9 @@ class Bootstrap:
         self._timer = self._call_later(CHECK_S, self._evaluate)
 
     def _verdict(self, waited_s: float) -> Verdict:
+        if self.ticket:
+            problem = f": {self.join_problem}" if self.join_problem else ""
+            return Verdict(f"it is asking the host at {self._settings.join} to add it{problem}")
         if self._settings.join:
             return Verdict(
                 f"it was started to join a group: run `quorate member add {self._host_id} "

@@ -7,6 +7,7 @@ change that may or may not have happened raises `OutcomeUnknown`.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -14,36 +15,39 @@ from typing import Any, Literal, Protocol, Unpack
 
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import OutcomeTracker, Retry
+from quorate.core.coordination.kv import KV
 from quorate.core.errors import (
     MembershipRefused,
-    NoLeader,
     NotCommitted,
     NotFound,
     NotLeader,
     OutcomeUnknown,
     QuorateError,
-    Refused,
     Unavailable,
     Unsupported,
+    UsageError,
 )
+from quorate.core.group.command_versions import NAMESPACE
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.rpc import Reply
-from quorate.core.raft.members import Change, Member, NotNow, address_hint
+from quorate.core.raft.members import MEMBERS_MAX, Change, Member, NotNow, address_hint
 from quorate.core.system.tasks import answers_of
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.node.bootstrap.addresses import check_dialled
 from quorate.hosts.node.membership.client_redirect import ClientRedirector
+from quorate.hosts.node.membership.former_members import forget_host
+from quorate.hosts.node.membership.joining import JoinRequests
+from quorate.hosts.node.membership.leader_requests import CHANGE, RETRY_S, ask_change, ask_leader
 from quorate.hosts.node.membership.replica_coverage import POLL_S
 from quorate.hosts.node.membership.store_handover import HandOver, wait_for_share
+from quorate.hosts.node.membership.voters import RULE_KEY, Voters
 from quorate.hosts.node.membership.work_handover import WorkHandOver
 from quorate.hosts.node.runtime.runtime import Runtime
 from quorate.hosts.settings.config import check_host_id
-from quorate.hosts.settings.default_timeouts import REMOVE_TIMEOUT_S
+from quorate.hosts.settings.default_timeouts import REMOVE_TIMEOUT_S, SILENT_S
 
-CHANGE = "change_members"
 CHECK_REMOVAL = "check_removal"
 TRANSFER = "transfer"
-RETRY_S = 0.1
 CHANGE_TIMEOUT_S = 10.0
 TRANSFER_TIMEOUT_S = 2.0
 ANNOUNCE_TIMEOUT_S = 2.0
@@ -64,7 +68,7 @@ class Members(PublicApi):
     Any host can make a change, because it forwards the request to the leader.
     """
 
-    _quorate_hidden = "announce ask_leader check_removal clients keep_addresses work"
+    _quorate_hidden = "announce check_removal clients keys maintain voters work"
 
     def __init__(
         self, runtime: Runtime, *, check: Callable[[], None], wait_until: WaitUntil
@@ -75,9 +79,11 @@ class Members(PublicApi):
         self._check, self._wait_until = check, wait_until
         self._moved: dict[str, str] = {}
         """New addresses that members reported to this host, to be forwarded to the leader."""
-        self._hand_over = HandOver(runtime)
+        self.keys = HandOver(runtime)
         self.clients = ClientRedirector(runtime)
         self.work = WorkHandOver(runtime, self.clients.stay)
+        self.voters = Voters(runtime)
+        runtime.on_ticket = JoinRequests(runtime).on_ticket
         runtime.group.versions.on_rejected = runtime.changes.notify
         runtime.group.requests.handle(CHANGE, self._on_change)
         runtime.group.requests.handle(CHECK_REMOVAL, self._on_check_removal)
@@ -118,6 +124,9 @@ class Members(PublicApi):
         without voting, and the call returns once it has caught up and can vote. It also waits for
         the voter's share of the stores and of agents' state, but for at most half of the time left.
 
+        Repeating the call with the same address is harmless. It can give a learner a vote, but it
+        never takes a vote away.
+
         Args:
             host_id: The ID of the new host.
             address: The "address:port" at which peers dial the new host.
@@ -132,36 +141,43 @@ class Members(PublicApi):
 
         Raises:
             ConfigError: The ID or the address is invalid.
-            MembershipRefused: The change is not possible now, or the new host's release is too old.
+            MembershipRefused: The change is not possible now, a member with this ID has another
+                address, or the new host's release is too old.
             Unavailable: The change was not confirmed in time. If `outcome` is "applied", the host
                 was added and is promoted automatically once it has caught up.
         """
         check_host_id(host_id)
         check_dialled(address)
-        once, thing, first = self._group.once, f"member\0{host_id}\0add", True
+        once, thing = self._group.once, f"member\0{host_id}\0add"
 
         async def attempt(left_s: float) -> Member:
-            nonlocal first
             now = asyncio.get_running_loop().time
             until = now() + left_s
-            present = None
-            if request_id is not None or not first:
+            if request_id is not None:
                 await self._group.read_point("linearizable", left_s)
-                if request_id is not None and once.is_done(thing, request_id):
+                if once.is_done(thing, request_id):
                     return self.get(host_id) or Member(host_id, address, role)
-                present = self.get(host_id)
-            first = False
-            if present is None or present.address != address:
-                joins = "learner" if role == "learner" else "staging"
-                self._group.versions.rejected.pop(host_id, None)
-                # A host that removed itself could no longer delete its overrides.
-                await host_overrides.prune(self._group, self._runtime.configuration.ids, left_s)
+            self._group.versions.rejected.pop(host_id, None)
+            # A host that removed itself could no longer delete its overrides.
+            await host_overrides.prune(self._group, self._runtime.configuration.ids, left_s)
+            joins = "learner" if role == "learner" else "staging"
+            present = None
+            try:
                 await self._change(Change("add", host_id, address, joins), left_s)
+            except MembershipRefused:
+                await self._group.read_point("linearizable", max(0.0, until - now()))
+                if (present := self.get(host_id)) is None or present.address != address:
+                    raise
+                if role == "learner":
+                    return present
+                if present.role == "learner":
+                    await self._change(Change("renew", host_id), until - now())
             try:
                 member = await self._wait_role(host_id, role, until - now())
             except MembershipRefused:
-                with OutcomeTracker(may_be_applied=True):
-                    await self._change(Change("remove", host_id, force=True), CHANGE_TIMEOUT_S)
+                if present is None or present.role == "staging":
+                    with OutcomeTracker(may_be_applied=True):
+                        await self._change(Change("remove", host_id, force=True), CHANGE_TIMEOUT_S)
                 raise
             with OutcomeTracker(may_be_applied=True):
                 if request_id is not None:
@@ -264,7 +280,7 @@ class Members(PublicApi):
                     self.clients.before_removing(host_id, left_s / 2),
                     self.work.before_removing(host_id, left_s / 2, left_s),
                 )
-                await self._hand_over.before_removing(host_id, until - now())
+                await self.keys.before_removing(host_id, until - now())
                 if self._group.leader == host_id:
                     with suppress(QuorateError):  # a leader can also commit its own removal
                         await self._transfer(None, min(TRANSFER_TIMEOUT_S, (until - now()) / 2))
@@ -273,14 +289,12 @@ class Members(PublicApi):
             self.work.after_failed_removal(host_id)
             raise
         if host_id != self._me:
-            with suppress(QuorateError):  # the next `add` deletes what is left
-                members = self._runtime.configuration.ids - {host_id}
-                await host_overrides.prune(self._group, members, max(0.0, until - now()))
+            await forget_host(self._runtime, host_id, max(0.0, until - now()))
 
     async def check_removal(self, host_id: str, timeout_s: float) -> None:
         """Raise the error with which the leader would refuse to remove a voter now."""
         try:
-            await self.ask_leader(CHECK_REMOVAL, [host_id], timeout_s)
+            await ask_leader(self._group, CHECK_REMOVAL, [host_id], timeout_s, self._check)
         except Unsupported:
             pass  # a leader of the previous release checks only the removal itself
         except OutcomeUnknown as error:
@@ -347,11 +361,11 @@ class Members(PublicApi):
             lambda peer: requests.ask(peer, CHANGE, row, ANNOUNCE_TIMEOUT_S),
         )
 
-    async def keep_addresses(self) -> None:
-        """Keep the members' addresses in the group up to date, for as long as the host runs.
+    async def maintain(self) -> None:
+        """Keep the members' addresses and votes up to date, for as long as the host runs.
 
-        This covers this host, members that cannot reach the leader, and members that do not know
-        their own address.
+        The addresses are those of this host, of members that cannot reach the leader, and of
+        members that do not know their own.
         """
         runtime = self._runtime
         while True:
@@ -362,12 +376,49 @@ class Members(PublicApi):
             for peer, address in {**runtime.peer_book.found(), **moved}.items():
                 with self._group.error_log.attempt(f"the update of the address of host {peer}"):
                     await self.readdress(peer, address, timeout=ANNOUNCE_TIMEOUT_S)
+            await self.voters.keep()
             await asyncio.sleep(CHECK_S)
+
+    async def keep_voters(
+        self, count: int, *, silent_s: float = SILENT_S, **change: Unpack[WriteKeywords]
+    ) -> None:
+        """Set how many voters the cluster keeps. The setting is stored, and off by default.
+
+        While fewer voters answer, the leader promotes learners that have caught up. It then demotes
+        the silent voters to learners. It never removes a member, or demotes a voter that answers.
+
+        Args:
+            count: The number of voters, or 0 to turn this off.
+            silent_s: How long a voter may be silent before it is replaced, 30 seconds by default.
+            **change: `timeout` in seconds, `request_id` and `retry`, as for `kv.put`.
+
+        Raises:
+            UsageError: `count` is not 0 or 3 to 64, or `silent_s` is below twice `election_max_s`.
+            Unavailable: The cluster did not answer in time. `outcome` says whether the setting may
+                have been stored.
+        """
+        if type(count) is not int or count not in (0, *range(3, MEMBERS_MAX + 1)):
+            raise UsageError(
+                f"a cluster can keep 3 to {MEMBERS_MAX} voters, not {count!r}: fewer cannot "
+                "outvote a silent one. Use 0 to turn this off"
+            )
+        least_s = 2 * self._runtime.settings.election_max_s
+        if count and not (type(silent_s) in (int, float) and least_s <= silent_s < math.inf):
+            raise UsageError(
+                f"silent_s must be at least {least_s:g} seconds (twice election_max_s), not "
+                f"{silent_s!r}"
+            )
+        rule = [count, float(silent_s) if count else 0.0]
+        await KV(self._group, NAMESPACE).put(RULE_KEY, rule, **change)
 
     async def replace(
         self, old: str, new: str, address: str, **change: Unpack[WriteKeywords]
     ) -> Member:
-        """Add a new voter, wait until it has caught up, and then remove an old member.
+        """Replace a member by a new voter, in the order that keeps a majority.
+
+        A reachable member is removed once the new host votes. An unreachable member is removed
+        before the new host gets its vote, because it counts toward the size of the majority. After
+        an error, repeat the call to resume it.
 
         Args:
             old: The ID of the member to remove.
@@ -379,19 +430,31 @@ class Members(PublicApi):
             The new member.
 
         Raises:
-            NotFound: `old` is not a member.
+            NotFound: Neither `old` nor `new` is a member.
+            UsageError: `old` and `new` are the same.
             ConfigError: The new ID or address is invalid.
             MembershipRefused: One of the changes is not possible now.
             Unavailable: A step was not confirmed in time. The new host may already be a member.
         """
-        seconds = change.get("timeout")
-        await self._was(old, change.get("request_id"), self._group.seconds(seconds))
-        member = self.get(new)
+        if old == new:
+            raise UsageError(
+                f"host {old!r} cannot replace itself: start it with an empty data folder, and "
+                "change its address with `quorate member address` if necessary"
+            )
+        timeout, retry = change.get("timeout"), change.get("retry")
+        await self._again(partial(self._group.read_point, "linearizable"), {**change})
+        if self.get(new) is None:
+            await self._was(old, change.get("request_id"), self._group.seconds(timeout))
         with OutcomeTracker() as outcome:
-            if member is None or member.role != "voter":
-                member = await self.add(new, address, **change)
+            if self.get(old) and old != self._me and not self._runtime.relay.is_up(old):
+                # As a member, the new host shows a repeated call that the replacement has begun.
+                await self.add(new, address, role="learner", timeout=timeout, retry=retry)
                 outcome.may_be_applied = True
-            await self.remove(old, **change)
+                await self.remove(old, **change)
+            member = await self.add(new, address, **change)
+            outcome.may_be_applied = True
+            if self.get(old):
+                await self.remove(old, **change)
         return member
 
     async def transfer(
@@ -437,7 +500,7 @@ class Members(PublicApi):
         group = self._group
         before = group.leader
         until = asyncio.get_running_loop().time() + timeout_s
-        await self.ask_leader(TRANSFER, [to], timeout_s)
+        await ask_leader(group, TRANSFER, [to], timeout_s, self._check)
 
         def successor() -> str | None:
             wanted = group.leader == to if to is not None else group.leader != before
@@ -478,34 +541,7 @@ class Members(PublicApi):
     # --- requests to the leader -------------------------------------------------------------------
 
     async def _change(self, change: Change, timeout_s: float) -> None:
-        row: list[Any] = [change.kind, change.id, change.address, change.role]
-        if change.force:
-            row.append(True)
-        await self.ask_leader(CHANGE, row, timeout_s)
-
-    async def ask_leader(self, method: str, args: list[Any], timeout_s: float) -> Any:
-        """Send a request to the leader, and retry until the deadline while there is none.
-
-        Raises:
-            MembershipRefused, NoLeader, OutcomeUnknown: The request did not succeed.
-        """
-        group = self._group
-        loop = asyncio.get_running_loop()
-        until = loop.time() + timeout_s
-        error: QuorateError = NoLeader("no leader is known")
-        while (left := until - loop.time()) > 0:
-            self._check()
-            if group.leader is not None:
-                try:
-                    return await group.requests.ask(group.leader, method, args, left)
-                except Refused as refused:
-                    raise MembershipRefused(str(refused)) from refused
-                except Unavailable as unavailable:
-                    if unavailable.outcome != "not_applied":
-                        raise
-                    error = unavailable
-            await asyncio.sleep(min(RETRY_S, max(0.0, until - loop.time())))
-        raise error
+        await ask_change(self._group, change, timeout_s, self._check)
 
     # --- handlers on the leader -------------------------------------------------------------------
 

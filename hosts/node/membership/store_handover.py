@@ -21,12 +21,12 @@ STOP_WAIT_MIN_S = 1.0
 """A stopping host waits this long for its last updates, even if its agents took all the time."""
 
 
-async def hand_over_stores(runtime: Runtime) -> None:
-    """Wait until other hosts have copies of this host's store data, or warn that they do not."""
+async def hand_over_stores(runtime: Runtime) -> bool:
+    """Return whether other hosts get copies of this host's store data in time, or else warn."""
     me, members, departure = runtime.host_id, runtime.configuration.ids, runtime.departure
     departure.advance(Phase.COPYING_STORES)
     if not runtime.stores.is_open or len(members) < 2 or runtime.group.is_removed():
-        return
+        return True
     runtime.stores.replica.refuse_updates(refuse=True)
     if runtime.stores.replica.stores():
         forward = runtime.stores.parts.request_handler.forward
@@ -40,6 +40,7 @@ async def hand_over_stores(runtime: Runtime) -> None:
             f"this host is stopping although {short.what}. That data is unavailable until this "
             "host returns, so keep its data folder"
         )
+    return not short
 
 
 async def wait_for_share(runtime: Runtime, host_id: str, timeout_s: float) -> None:

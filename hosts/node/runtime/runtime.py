@@ -38,6 +38,7 @@ from quorate.core.raft.state import Results
 from quorate.core.system.clock import NO_TIMER, Clock, Scheduler, SystemClock
 from quorate.core.system.tasks import answers_of
 from quorate.core.wire.frames import ProtocolError
+from quorate.core.wire.handshake import Code, Refusal
 from quorate.core.wire.heartbeat_threads import LISTENS
 from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.peer_metadata import PeerMetadata
@@ -52,7 +53,7 @@ from quorate.hosts.node.bootstrap.addresses import (
     was_added_since,
     was_removed,
 )
-from quorate.hosts.node.bootstrap.bootstrap import FOUND, Bootstrap
+from quorate.hosts.node.bootstrap.bootstrap import FOUND, TICKET, Bootstrap
 from quorate.hosts.node.bootstrap.catch_up import CatchUp
 from quorate.hosts.node.bootstrap.copied_folders import CopiedFolderCheck
 from quorate.hosts.node.datadir import diverged
@@ -139,6 +140,8 @@ class Runtime(Hooks):
             host_id, settings, folder, self.clock, later, dependencies.fresh_bytes
         )
         self.own_address = OwnAddress(host_id, settings, folder.path)
+        self.on_ticket: Callable[[str, PeerMetadata], Refusal | None] = lambda peer, about: None
+        """Handles a host that asks to be added, and returns the refusal of its connection."""
         self.mesh = self._make_mesh(listen)
         self.relay = Relay(
             host_id,
@@ -157,7 +160,7 @@ class Runtime(Hooks):
         versions.runs_previous = partial(runs_previous, self.mesh)
         if settings.command_version_max is not None:
             versions.postpone(settings.command_version_max)
-        self._tasks = TaskSet(self.own_loop, "runtime")
+        self.tasks = TaskSet(self.own_loop, "runtime")
         self._log_version = folder.state.machine.log_version
         self.group.reads.why_no_leader = self.bootstrap.waits_for_copies
         self.group.submitter.proposer.why_no_leader = self.bootstrap.waits_for_copies
@@ -185,7 +188,7 @@ class Runtime(Hooks):
         self._malformed: MalformedMessage | None = None
         """Set if the Raft message that is being handled turns out to be malformed."""
         self.stores = Stores(self, dependencies.fresh_bytes)
-        self._catch_up = CatchUp(folder, self.group, self.stores, self._tasks)
+        self._catch_up = CatchUp(folder, self.group, self.stores, self.tasks)
         self.group.error_log.report = self.stores.on_problem
         self.caches = Caches(self.group, self.leases, self.stores.key_versions)
         self.replication = PartitionStores(self, self.stores)
@@ -212,7 +215,7 @@ class Runtime(Hooks):
         self._leader_check: LeaderCheck | None = None
         self._disruptions: DisruptionMonitor | None = None
         self.history = History(self.group, loop, self.stores, self.agents, self.queues)
-        self.disk = DiskUsage(folder, self.stores, self.clock, self._tasks)
+        self.disk = DiskUsage(folder, self.stores, self.clock, self.tasks)
         self.reserve = DiskReserve(
             self.group, folder, self.disk, self.stores, self.relay.is_up, self.host_log
         )
@@ -238,12 +241,16 @@ class Runtime(Hooks):
         joins = settings.join or settings.peers_name is not None
         waits = joins and not latest_configuration(journal).members
 
-        def on_stranger(peer: str, about: PeerMetadata) -> bool:
+        def on_stranger(peer: str, about: PeerMetadata) -> Refusal | None:
+            if TICKET in about and not was_added_since(journal, about):
+                return self.on_ticket(peer, about)
             if waits:
                 self.peer_book.on_stranger(peer, about)
             if self.group.leader is None and was_added_since(journal, about):
                 self.peer_book.admit(peer, about)
-            return was_removed(journal, peer, about)
+            if was_removed(journal, peer, about):
+                return Refusal(Code.REMOVED, f"host {peer!r} was removed from the cluster")
+            return None
 
         return self.dependencies.open_mesh(
             host_id=self.host_id,
@@ -293,6 +300,9 @@ class Runtime(Hooks):
             return True
         return node.removed or (not group.quorum_reachable and self.mesh.is_removed)
 
+    def _report_removal(self) -> None:
+        self.reporter.on_removed(self._is_removed() and not self.folder.journal.ticket)
+
     async def start(self) -> None:
         """Listen for peers and start all components.
 
@@ -331,9 +341,9 @@ class Runtime(Hooks):
         self._waker = self.dependencies.make_waking(self.loop, self._on_woke)
         self.digests.start()
         self.request_keeper.start()
-        self._tasks.spawn(check_until_raised(self.group, self.mesh, self._on_fatal))
+        self.tasks.spawn(check_until_raised(self.group, self.mesh, self._on_fatal))
         if settings.command_version_max is not None:
-            self._tasks.spawn(self.group.versions.store_postponement())
+            self.tasks.spawn(self.group.versions.store_postponement())
         self.driver.node.leadership.rtt_s = self.mesh.rtt
         self.reserve.start(self.driver)
         self.stores.start()
@@ -351,7 +361,10 @@ class Runtime(Hooks):
 
     def tell(self) -> PeerMetadata:
         """Return this host's handshake fields."""
+        # A host that is leaving has its ticket already, but must not use it before its next start.
+        ticket = "" if self.departure.is_stopping else self.bootstrap.ticket
         return {
+            **({TICKET: ticket} if ticket else {}),
             **self.bootstrap.about(),
             **self.own_address.about(),
             **about_membership(self.host_id, self.folder.journal),
@@ -362,6 +375,8 @@ class Runtime(Hooks):
         }
 
     def _on_about(self, peer: str, about: PeerMetadata) -> None:
+        if TICKET in about and peer not in self.configuration:  # it has just left, and is a peer
+            self.on_ticket(peer, about)
         self.peer_book.on_about(peer, about)
         self.bootstrap.on_peer(peer)
 
@@ -409,7 +424,7 @@ class Runtime(Hooks):
         self.reporter.on_leader(leader, term)
         self.folder_check.on_leader(leader)
         self.group.on_leader(leader, term)
-        self.reporter.on_removed(self._is_removed())
+        self._report_removal()
         self.time_keeper.on_leader()
         self.lease_keeper.on_leader()
         self.leases.on_leader()
@@ -570,7 +585,7 @@ class Runtime(Hooks):
             proven_at = self._majority_lost_at + limit_s + 2 * self.settings.heartbeat_s
             is_working = heard_at > max(proven_at, self.clock.monotonic() - limit_s)
         self.group.on_quorum(is_working)
-        self.reporter.on_removed(self._is_removed())
+        self._report_removal()
         if self.departure.phase is not CLOSED:
             self._leader_poll = self.loop.call_later(self.settings.heartbeat_s, self._poll_leader)
 
@@ -650,7 +665,7 @@ class Runtime(Hooks):
         """
         self.departure.advance(CLOSED)
         self.reporter.on_end(failure)
-        self._tasks.cancel()
+        self.tasks.cancel()
         self.stall_monitor.stop()
         for monitor in filter(None, (self._leader_check, self._disruptions)):
             monitor.stop()

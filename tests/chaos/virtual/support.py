@@ -50,3 +50,8 @@ def run_seeded(scenario: Callable[..., Any], hosts: int, *, seed: int, **setting
     """Run `scenario(cluster)` on a new cluster with that seed."""
     cluster = VirtualCluster(hosts, settings, seed=seed)
     run(cluster, scenario(cluster))
+
+
+def roles(host: Any) -> str:
+    """Return the members that a host knows, as "voters/others", such as "abc/d"."""
+    return f"{''.join(host.configuration.voters)}/{''.join(host.configuration.learners)}"

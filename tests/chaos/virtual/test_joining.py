@@ -6,10 +6,12 @@ import asyncio
 
 import pytest
 
-from quorate import Timeout
+from quorate import ConfigError, Host, RemovedFromCluster, Timeout
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.chaos.virtual.links import VirtualLinks
 from quorate.hosts.node.bootstrap.bootstrap import decide
+from quorate.hosts.node.membership import voters
+from tests.chaos.virtual.support import roles
 
 
 @pytest.mark.parametrize("injected", [False, True])
@@ -26,7 +28,7 @@ def test_hosts_that_a_cluster_refuses_never_bootstrap(injected, monkeypatch):
             await asyncio.sleep(5)
             assert bool(extra.members.list()) == injected
             if not injected:
-                with pytest.raises(Timeout, match="not a member. To join"):
+                with pytest.raises(Timeout, match="not a member.*--join ADDRESS"):
                     await extra.ready(1)
 
     run(scenario())
@@ -38,3 +40,87 @@ def test_a_refused_host_is_not_advised_to_bootstrap(code):
     verdict = decide("a", "mine", answers, ahead=False, waited_s=9.0, refusals={"b": code})
     assert verdict.folders is None
     assert "found" not in verdict.waits_for
+
+
+def test_hosts_that_join_at_once_become_three_voters_and_learners():
+    async def scenario():
+        async with VirtualCluster.local(1) as cluster:
+            first = cluster.hosts["a"]
+            await first.kv.put("colour", "green")
+            await cluster.restart("b", peers={}, join="a:1")
+            await cluster.restart("c", peers={}, join="a:1")
+            await cluster.restart("d", peers={}, join="b:1")  # which is not a member yet
+            await cluster.restart("e", peers={}, join="a:1")
+            await cluster.ready()
+            await asyncio.sleep(1)
+            before = roles(first)
+            assert list(map(len, before.split("/"))) == [3, 2]
+            again = await cluster.restart("d", peers={}, join="b:1")
+            await again.ready()
+            assert (await again.kv.get("colour"), roles(first)) == ("green", before)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("when", ["running", "down"])
+def test_a_removed_folder_does_not_rejoin(when):
+    async def scenario():
+        async with VirtualCluster.local(3) as cluster:
+            first = cluster.hosts["a"]
+            await (await cluster.restart("d", peers={}, join="a:1")).ready()
+            if when == "down":
+                await cluster.stop_host("d")
+            await first.members.remove("d")
+            await asyncio.sleep(6)
+            removed = await cluster.restart("d", peers={}, join="a:1")
+            with pytest.raises(RemovedFromCluster):
+                await removed.ready(3)
+            assert roles(first) == "abc/"
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("injected", [False, True])
+def test_a_host_that_was_removed_before_it_got_the_log_does_not_rejoin(injected, monkeypatch):
+    """Injected bug: used tickets are forgotten."""
+    if injected:
+        monkeypatch.setattr(voters.Voters, "_stored", lambda *_: None)
+
+    async def scenario():
+        async with VirtualCluster.local(3) as cluster:
+            first = cluster.hosts["a"]
+            await cluster.restart("d", peers={}, join="a:1")
+            for member in "abc":  # as if its advertised address were wrong
+                cluster.hosts[member].runtime.mesh.set_override("d", "nowhere:1")
+            await asyncio.sleep(2)
+            await first.members.remove("d")
+            await asyncio.sleep(6)
+            removed = await cluster.restart("d", peers={}, join="a:1")
+            await asyncio.sleep(2)
+            assert roles(first) == ("abc/d" if injected else "abc/")
+            if not injected:
+                assert "was removed" in str(await first_refusal(removed))
+
+    async def first_refusal(host):
+        with pytest.raises(Timeout) as raised:
+            await host.ready(0.1)
+        return raised.value
+
+    run(scenario())
+
+
+@pytest.mark.parametrize(("address", "reason"), [("x:1", "nobody listens"), ("d:1", "ID 'd'")])
+def test_a_host_that_cannot_join_says_why(address, reason):
+    async def scenario():
+        async with VirtualCluster.local(1) as cluster:
+            host = await cluster.restart("d", peers={}, join=address)
+            with pytest.raises(Timeout, match=f"asking the host at {address} .*{reason}"):
+                await host.ready(4)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("address", ["", "true", "a.example", "0.0.0.0:7401", "a:0", "u:pw@a:1"])
+def test_an_invalid_join_address_is_refused(address):
+    with pytest.raises(ConfigError, match="join must be True, or the peer address"):
+        Host("a", data="unused", join=address)

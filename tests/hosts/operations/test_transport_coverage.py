@@ -51,7 +51,7 @@ NOT_OVER_HTTP = {
     "Another operation does the same, or its response contains the result.": (
         "KV.get KV.cas KV.follow Store.get Store.cas Store.siblings Registry.find Registry.count "
         "Agents.look Agents.whereis Agents.find Agents.count Agents.undrain Agents.statistics "
-        "Leases.statistics Run.not_undone Members.get Members.replace Members.transfer "
+        "Leases.statistics Run.not_undone Members.get Members.transfer "
         "Partition.recent Partition.statistics"
     ),
     "HTTP writes one key of the default namespace; use a conditional write or a client.": (

@@ -51,7 +51,7 @@ async def test_a_member_with_a_wrong_address(tmp_path: Path) -> None:
         with pytest.raises(quorate.Unavailable, match=remedy):
             await host.members.add("b", admin, timeout=2)
         with pytest.raises(quorate.MembershipRefused, match=f"as staging.*{remedy}"):
-            await host.members.add("b", admin)
+            await host.members.add("b", host.address)
 
 
 async def test_wrong_arguments_for_agents_and_steps(tmp_path: Path) -> None:

@@ -90,6 +90,8 @@ async def watch_departure(size, role, how):
     async with busy_host(size, job_s=2, role=role) as (_, host, (asked, second, *_)):
         assert await asked.ok_to_stop(second.id)
         leaving = asyncio.create_task(getattr(host, how)())
+        if how == "leave":
+            await wait(0.05)  # it changes nothing until the leader has checked the removal
         kinds, answers, reasons = set(), set(), set()
         while not leaving.done():
             health, answer = await asyncio.gather(asked.health(), asked.ok_to_stop(second.id))

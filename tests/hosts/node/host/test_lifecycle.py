@@ -241,7 +241,7 @@ async def test_members_are_replaced_and_refusals_say_why() -> None:
         assert caught.value.outcome == "applied", "it is a member, only not a voter yet"
         await a.members.remove("ghost")
         with pytest.raises(MembershipRefused, match="already"):
-            await a.members.add("d", address)
+            await a.members.add("d", free_addresses(1)[0])
         with pytest.raises(QuorateError, match="not a member"):
             await a.members.remove("zz")
         with pytest.raises(UsageError):

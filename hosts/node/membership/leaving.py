@@ -1,0 +1,87 @@
+"""Takes a stopping host out of the cluster, for `leave_on_stop`.
+
+This is the last step of a stop, because only a member can release its locks, agents and leases.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from quorate.core.calls.retry import OutcomeTracker
+from quorate.core.errors import MembershipRefused, OutcomeUnknown, QuorateError, Timeout
+from quorate.hosts.agents.model.departure import Phase
+from quorate.hosts.node.membership.leader_requests import RETRY_S, ask_leader
+from quorate.hosts.node.membership.members import Members
+from quorate.hosts.node.membership.replica_coverage import POLL_S
+from quorate.hosts.node.membership.store_handover import hand_over_stores
+from quorate.hosts.node.membership.voters import LEAVE
+from quorate.hosts.node.runtime.runtime import Runtime
+
+TICKET_BYTES: Final = 8
+FLUSH_TIMEOUT_S: Final = 0.5
+
+
+async def leave_cluster(runtime: Runtime, members: Members) -> None:
+    """Hand over the store data and leave, or log why this host stops as a member."""
+    me, departure, configuration = runtime.host_id, runtime.departure, runtime.configuration
+    departure.advance(Phase.COPYING_STORES)
+    try:
+        try:
+            if me not in configuration or runtime.group.is_removed():
+                return
+            if configuration.is_voter(me) and len(configuration.members) <= members.voters.wanted:
+                raise MembershipRefused(f"fewer than {members.voters.wanted} voters would remain")
+            await members.keys.before_removing(me, departure.left_s / 2)
+        finally:
+            is_copied = await hand_over_stores(runtime)
+        if not is_copied:
+            raise MembershipRefused("the other hosts lack some of its store data")
+        await _leave(runtime, min(runtime.settings.stop_timeout_s, departure.left_s))
+    except QuorateError as error:
+        what = "may have left" if error.outcome == "unknown" else "stops as a member"
+        level = "info" if isinstance(error, MembershipRefused) else "warning"
+        runtime.host_log.tell("group.notice", f"this host {what}: {error}", level)
+    else:
+        runtime.host_log.tell("group.notice", "this host has left the cluster", "info")
+
+
+async def _leave(runtime: Runtime, timeout_s: float) -> None:
+    journal, now = runtime.folder.journal, runtime.clock.monotonic
+    until, earlier_ticket = now() + timeout_s, journal.ticket
+    # The ticket is on disk first, or a crash could leave a host that never rejoins.
+    journal.set_ticket(runtime.dependencies.fresh_bytes(TICKET_BYTES).hex())
+    runtime.departure.expects_removal = True
+    try:
+        await _flush(runtime, until)
+        await _ask(runtime, until)
+    except QuorateError as error:
+        if error.outcome == "not_applied":  # an operator's removal of this member must be final
+            journal.set_ticket(earlier_ticket)
+            await _flush(runtime, now() + FLUSH_TIMEOUT_S)
+        raise
+
+
+async def _ask(runtime: Runtime, until: float) -> None:
+    """Ask to be removed. The leader may stop at the same time, so its successor is asked too."""
+    group, now = runtime.group, runtime.clock.monotonic
+    with OutcomeTracker() as outcome:
+        while not (outcome.may_be_applied and group.is_removed()):
+            try:
+                await ask_leader(group, LEAVE, [], until - now(), group.check_running)
+                return
+            except OutcomeUnknown:
+                if now() >= until:
+                    raise
+                outcome.may_be_applied = True
+                await asyncio.sleep(RETRY_S)
+
+
+async def _flush(runtime: Runtime, until: float) -> None:
+    journal = runtime.folder.journal
+    staged = journal.staged_seq
+    runtime.raft.wake()
+    while journal.durable_seq < staged:
+        if runtime.clock.monotonic() >= until:
+            raise Timeout("its disk did not write in time")
+        await asyncio.sleep(POLL_S)

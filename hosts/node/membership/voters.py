@@ -1,0 +1,166 @@
+"""Decides, on the leader, which hosts vote as hosts join, leave and fall silent.
+
+members.join [host ID, address, ticket] -> None, once that host is a member
+members.leave [] -> None, once the sender is removed
+
+Invariants:
+- One decision is made at a time, on the latest committed members.
+- A voter is demoted or leaves only if the wanted number of voters remains.
+- A ticket admits its host once, so a host that an operator has removed stays removed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager
+from typing import Any, Final, NamedTuple
+
+from quorate.core.coordination.kv import KV, record_of
+from quorate.core.errors import MembershipRefused, NotCommitted
+from quorate.core.group.command_versions import NAMESPACE
+from quorate.core.group.rpc import Reply, answer
+from quorate.core.raft.members import Change
+from quorate.hosts.node.bootstrap.addresses import check_dialled
+from quorate.hosts.node.membership.former_members import forget_host
+from quorate.hosts.node.membership.leader_requests import ask_change
+from quorate.hosts.node.runtime.runtime import Runtime
+from quorate.hosts.settings.config import check_host_id
+
+JOIN: Final = "members.join"
+LEAVE: Final = "members.leave"
+RULE_KEY: Final = "voters"
+TICKETS_KEY: Final = "tickets"
+TICKETS_MAX: Final = 256
+"""How many used tickets are remembered. Only a host that never got the log presents one again."""
+DEFAULT_VOTERS: Final = 3
+STEP_TIMEOUT_S: Final = 3.0
+
+
+class VoterRule(NamedTuple):
+    """The stored arguments of `Members.keep_voters`."""
+
+    count: int  # pyright: ignore[reportIncompatibleMethodOverride]
+    silent_s: float
+
+
+class Voters:
+    """Keeps the number of voters, and answers the hosts that ask to join or to leave."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._group = runtime.group
+        self._turn = asyncio.Lock()
+        runtime.group.requests.handle(JOIN, self._on_join)
+        runtime.group.requests.handle(LEAVE, self._on_leave)
+
+    def _stored(self, key: str) -> Any:
+        row = self._group.machine.kv_get(key, NAMESPACE)
+        return None if row is None else record_of(row).value
+
+    @property
+    def rule(self) -> VoterRule | None:
+        """The operator's decision, from this host's copy of the state."""
+        count, silent_s, *_ = self._stored(RULE_KEY) or (0, 0.0)
+        return VoterRule(count, silent_s) if count else None
+
+    @property
+    def wanted(self) -> int:
+        """The number of voters that joining and leaving hosts aim for."""
+        return DEFAULT_VOTERS if self.rule is None else self.rule.count
+
+    @asynccontextmanager
+    async def _deciding(self) -> AsyncGenerator[None]:
+        async with self._turn:
+            await self._group.read_point("linearizable", STEP_TIMEOUT_S)
+            self._check_leads()
+            yield
+
+    def _check_leads(self) -> None:
+        self._group.check_running()
+        if not self._group.leads:  # another leader makes its own decisions
+            raise NotCommitted(f"host {self._runtime.host_id!r} is not the leader")
+
+    async def _change(self, change: Change) -> None:
+        await ask_change(self._group, change, STEP_TIMEOUT_S, self._check_leads)
+
+    def _answering(self, role: str, within_s: float) -> list[str]:
+        silent_s = self._runtime.raft.node.membership.silent_s
+        members = self._runtime.configuration.members
+        return [m.id for m in members if m.role == role and silent_s(m.id) < within_s]
+
+    def _spare(self) -> str | None:
+        """Return a learner that can vote at once, if there is one."""
+        runtime = self._runtime
+        learners = (m.id for m in runtime.configuration.members if m.role == "learner")
+        caught_up = filter(runtime.raft.node.membership.is_caught_up, learners)
+        return next(filter(runtime.mesh.is_up, caught_up), None)
+
+    # --- keeping the number of voters -------------------------------------------------------------
+
+    async def keep(self) -> None:
+        """Make the changes that the rule asks for now, if this host leads."""
+        with self._group.error_log.attempt("keeping the number of voters"):
+            while self._next_change() is not None:
+                async with self._deciding():
+                    if change := self._next_change():
+                        await self._change(change)
+
+    def _next_change(self) -> Change | None:
+        if not self._group.leads or (rule := self.rule) is None:
+            return None
+        voters = self._runtime.configuration.voters
+        answering = self._answering("voter", rule.silent_s)
+        if len(voters) > rule.count and len(answering) < len(voters):
+            return Change("demote", min(set(voters).difference(answering)))
+        coming = self._answering("staging", rule.silent_s)
+        if len(answering) + len(coming) < rule.count and (spare := self._spare()):
+            return Change("promote", spare)
+        return None
+
+    # --- joining ----------------------------------------------------------------------------------
+
+    def _on_join(self, peer: str, args: list[Any], reply: Reply) -> None:
+        self._runtime.tasks.spawn(answer(self._admit(*map(str, args[:3])), reply))
+
+    async def _admit(self, host_id: str, address: str, ticket: str) -> None:
+        check_host_id(host_id)
+        check_dialled(address)
+        async with self._deciding():
+            configuration = self._runtime.configuration
+            tickets: list[str] = self._stored(TICKETS_KEY) or []
+            if host_id not in configuration:
+                if ticket in tickets:
+                    raise MembershipRefused(
+                        f"it was removed from the cluster: run `quorate member add {host_id} "
+                        f"{address}` to add it again"
+                    )
+                voters = sum(member.role != "learner" for member in configuration.members)
+                role = "staging" if voters < self.wanted else "learner"
+                await self._change(Change("add", host_id, address, role))
+            if ticket not in tickets:
+                used = [*tickets, ticket][-TICKETS_MAX:]
+                await KV(self._group, NAMESPACE).put(TICKETS_KEY, used, timeout=STEP_TIMEOUT_S)
+
+    # --- leaving ----------------------------------------------------------------------------------
+
+    def _on_leave(self, peer: str, args: list[Any], reply: Reply) -> None:
+        self._runtime.tasks.spawn(answer(self._release(peer), reply))
+
+    async def _release(self, host_id: str) -> None:
+        async with self._deciding():
+            while self._lacks_voters_without(host_id):
+                if (spare := self._spare()) is None:
+                    raise MembershipRefused(
+                        f"fewer than {self.wanted} voters would remain, and no learner is ready"
+                    )
+                await self._change(Change("promote", spare))
+            await self._change(Change("remove", host_id))
+        await forget_host(self._runtime, host_id, STEP_TIMEOUT_S)
+
+    def _lacks_voters_without(self, host_id: str) -> bool:
+        runtime = self._runtime
+        answering = self._answering("voter", runtime.settings.election_max_s)
+        remaining = [v for v in answering if v == runtime.host_id or runtime.mesh.is_up(v)]
+        is_voter = runtime.configuration.is_voter(host_id)
+        return is_voter and len(set(remaining) - {host_id}) < self.wanted
