@@ -25,15 +25,15 @@ class OneMember(Struct):
     member: Annotated[str, "The host ID"]
 
 
-class KeepVoters(Struct):
-    count: Annotated[int, "The number of voters, or 0 to turn this off"]
-    silent_s: Annotated[float, "Seconds of silence after which a voter is replaced"] = SILENT_S
+class VoterRule(Struct):
+    count: int
+    silent_s: float
 
 
 class Members(Struct):
     leader: str | None
     members: list[Member]
-    keep_voters: KeepVoters | UnsetType = UNSET
+    keep_voters: VoterRule | UnsetType = UNSET
 
 
 def _keeping(rule: Any) -> str:
@@ -177,12 +177,16 @@ class ReplaceMember(OneMember):
 async def replace(call: Call, request: ReplaceMember) -> Addressed:
     """Replace a member by a new voter.
 
-    Start the new host with `--join` first. The steps run in the safe order for a live or a dead
-    member. After an error, repeat the request to resume it.
+    Start the new host with `--join` first. After an error, repeat the request to resume it.
     """
     members = call.host.members
     member = await members.replace(request.member, request.id, request.address, **call.change)
     return Addressed(member.id, member.address, member.role)
+
+
+class KeepVoters(Struct):
+    count: Annotated[int, "The number of voters, or 0 to turn this off"]
+    silent_s: Annotated[float, "Seconds of silence after which a voter is replaced"] = SILENT_S
 
 
 @Operation(
@@ -196,13 +200,13 @@ async def replace(call: Call, request: ReplaceMember) -> Addressed:
     ),
     role="admin",
 )
-async def keep_voters(call: Call, request: KeepVoters) -> KeepVoters:
+async def keep_voters(call: Call, request: KeepVoters) -> VoterRule:
     """Set how many voters the cluster keeps.
 
-    The leader then gives the vote of a silent voter to a learner that has caught up.
+    A learner then replaces a silent voter.
     """
     await call.host.members.keep_voters(request.count, silent_s=request.silent_s, **call.change)
-    return request
+    return VoterRule(request.count, request.silent_s)
 
 
 class OkToStop(Struct):

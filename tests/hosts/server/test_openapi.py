@@ -37,6 +37,8 @@ NEED_OTHERS = {
     "POST /v1/members/{member}/promote",
     "PUT /v1/members/{member}/address",
     "DELETE /v1/members/{member}",
+    "POST /v1/members/{member}/replace",
+    "PUT /v1/members:voters",
     "POST /v1/leader:transfer",
     "POST /v1/upgrade:finalize",
 }
@@ -185,6 +187,9 @@ async def test_membership_operations_answer_as_documented(
         await ask("PUT /v1/members/{member}/address", {"address": other.address})
         await ask("POST /v1/leader:transfer", {})
         await ask("POST /v1/upgrade:finalize")
+        await ask("PUT /v1/members:voters", {"count": 3, "silent_s": 60})
+        new = {"id": "x", "address": other.address}
+        await ask("POST /v1/members/{member}/replace", new, member="gone")
         await ask("DELETE /v1/members/{member}")
     assert (ask.asked, ask.wrong) == (NEED_OTHERS, [])
 
