@@ -19,7 +19,8 @@ from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.api.agent import Agent
 
 
-def _search_first(folder: Path) -> None:
+def search_first(folder: Path) -> None:
+    """Make imports look in `folder` first."""
     if str(folder) not in sys.path:
         sys.path.insert(0, str(folder))
     invalidate_caches()
@@ -31,7 +32,7 @@ def user_function(name: str, folder: Path) -> Callable[[Any], object]:
     Raises:
         UsageError: It cannot be imported, or cannot be called with one argument.
     """
-    _search_first(folder)
+    search_first(folder)
     try:
         function = resolve_name(name)
         inspect.signature(function).bind(None)
@@ -50,7 +51,7 @@ def agent_class(name: str, folder: Path) -> type[Agent]:
         UnknownClass: The class cannot be imported, or is not an agent class.
         UsageError: The class definition is invalid.
     """
-    _search_first(folder)
+    search_first(folder)
     try:
         cls = load_class(name, Agent, "quorate.Agent")
     except UnknownClass as error:

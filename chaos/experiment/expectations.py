@@ -11,15 +11,16 @@ from __future__ import annotations
 import math
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise
 from typing import Final
 
 from quorate.chaos.experiment.agent_loader import user_function
 from quorate.chaos.experiment.model import Expectation, Experiment, client_operations
+from quorate.chaos.experiment.module_state import Variable
 from quorate.chaos.experiment.parse_expectations import STOP_MIN_S, concerns, interval_s
-from quorate.chaos.experiment.user_checks import check_calls
+from quorate.chaos.experiment.user_checks import agent_calls, check
 from quorate.chaos.report import units
 from quorate.chaos.report.fault_spans import Fault, Frame, film
 from quorate.chaos.report.outages import OUTAGE_MIN_S, Outage, Period, measure
@@ -43,7 +44,10 @@ Finding = tuple[Word, str]
 
 
 def evaluate(
-    experiment: Experiment, recorded: RunData, verdicts: Sequence[Verdict]
+    experiment: Experiment,
+    recorded: RunData,
+    verdicts: Sequence[Verdict],
+    changed_elsewhere: Collection[Variable] = (),
 ) -> list[dict[str, str]]:
     """Decide each expectation of an experiment.
 
@@ -52,6 +56,7 @@ def evaluate(
         recorded: Its calls and faults. `recorded.run["timeline"]` has the begin and the end of the
             timeline, on the history's clock.
         verdicts: The verdicts of the checkers, which run whatever the file expects.
+        changed_elsewhere: The variables of the user's modules that other processes have changed.
 
     Returns:
         The `text`, `verdict` and `reason` of each expectation, in the file's order.
@@ -60,7 +65,7 @@ def evaluate(
     for expectation in experiment.expectations:
         if expectation.function:
             function = user_function(expectation.function, experiment.path.parent)
-            word, reason = check_calls(function, recorded.calls)
+            word, reason = check(function, agent_calls(recorded.calls), changed_elsewhere)
         elif expectation.kind == "converges" and len(experiment.hosts) == 1:
             word, reason = SKIPPED, "nothing was examined: one host has no replicas to compare"
         elif expectation.kind in CHECKED:

@@ -10,6 +10,7 @@ from typing import Any, ClassVar, cast
 
 from quorate.chaos.experiment.expectations import SKIPPED, evaluate, never_acknowledged
 from quorate.chaos.experiment.model import Experiment
+from quorate.chaos.experiment.module_state import Variable
 from quorate.chaos.experiment.timeline_runner import Send, Stage, Timeline
 from quorate.chaos.experiment.workload import MixWorkload, workload_for
 from quorate.chaos.live.runner import verdicts
@@ -89,6 +90,7 @@ class ExperimentRun(Run):
         keys += sum(action.count for action in experiment.timeline)
         self.final_s += keys / FINAL_KEYS_PER_S
         self._timeline: Timeline | None = None
+        self._changed_elsewhere: set[Variable] = set()
 
     def _label(self) -> tuple[str, str]:
         return self.experiment.name[:NAME_CHARS_MAX], "virtual" if self.virtual else "live"
@@ -103,6 +105,11 @@ class ExperimentRun(Run):
     def is_unready(self, host: str) -> bool:
         """Return whether a host's clients must still wait for its rolling restart."""
         return self._timeline is not None and host in self._timeline.unready
+
+    def _on_event(self, host: str, event: dict[str, Any]) -> None:
+        if event.get("k") == "changed":
+            self._changed_elsewhere.update(map(tuple, event["variables"]))
+        super()._on_event(host, event)
 
     def _facts(self) -> dict[str, Any]:
         facts = super()._facts() | {
@@ -127,8 +134,10 @@ class ExperimentRun(Run):
         elif not answered - {"final", "conflicts"}:
             against.append("no operation was acknowledged")
         expected = self._expected(history, evaluated)
-        if not (evaluated or expected or self._doubts):
-            self._doubts.append("nothing was checked: add an expectation about the calls")
+        if verdicts.NO_VERDICT in evaluated:  # the mix has no operation on a store
+            evaluated = [verdict for verdict in evaluated if verdict != verdicts.NO_VERDICT]
+            if not (expected or self._doubts):
+                self._doubts.append("nothing was checked: add an expectation")
         # An expectation says nothing about faults that did not happen as written.
         words = [] if against else [one["verdict"] for one in expected]
         counted = [Verdict(cast(Word, word), "", 0) for word in words if word != SKIPPED]
@@ -148,4 +157,4 @@ class ExperimentRun(Run):
         zero_s = timeline.began_s
         calls, faults = calls_of(history, zero_s), faults_of(self.faults, zero_s)
         record = RunData(self.folder.path.name, self._facts(), calls, faults, history, zero_s)
-        return evaluate(self.experiment, record, evaluated)
+        return evaluate(self.experiment, record, evaluated, self._changed_elsewhere)

@@ -9,10 +9,12 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from quorate.chaos.experiment.agent_loader import search_first
 from quorate.chaos.experiment.model import Experiment, Operation
+from quorate.chaos.experiment.module_state import ModuleState
 from quorate.chaos.experiment.workload import MixWorkload, workload_for
 from quorate.chaos.live.cluster import worker
-from quorate.chaos.process.worker import Command
+from quorate.chaos.process.worker import Command, emit
 from quorate.core.system.tasks import shield
 from quorate.hosts.settings.loop import run as run_loop
 
@@ -21,11 +23,14 @@ def settings_for(experiment: Experiment) -> dict[str, Any]:
     """Return the worker settings that describe the experiment's load."""
     operations = [asdict(one) for one in experiment.operations]
     folder = str(experiment.path.parent)
+    checks = [one.function for one in experiment.expectations if one.function]
+    names = [*checks, *experiment.agents, *experiment.on_start]
     return {
         "operations": operations,
         "agents": experiment.agents,
         "folder": folder,
         "on_start": experiment.on_start,
+        "modules": sorted({name.partition(":")[0] for name in names}) if checks else [],
     }
 
 
@@ -35,11 +40,18 @@ class _ExperimentWorker(worker.LabWorker):
     _workload: MixWorkload
 
     async def serve(self) -> None:
+        search_first(Path(self._settings["folder"]))
+        self._modules = ModuleState(self._settings["modules"])
         hooks = self._workload.run_hooks(
             self._client("on_start"), self._settings["on_start"], self._on_bug
         )
         self._hooks = asyncio.ensure_future(hooks)  # it ends with the process
         await super().serve()
+
+    def _status(self) -> worker.Answer:
+        if changed := self._modules.take_changed():  # not at the end, which a kill would prevent
+            emit("changed", variables=changed)
+        return super()._status()
 
     async def burst(self, command: Command) -> worker.Answer:
         """Issue `operation` `count` times at once."""

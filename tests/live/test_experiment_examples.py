@@ -22,10 +22,14 @@ RUN_S = 300
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("chaos")]
 
 
-def check_holds(file: Path) -> None:
-    command = [sys.executable, "-m", "quorate", "chaos", "run", str(file)]
+def run(file: Path, *options: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "quorate", "chaos", "run", str(file), *options]
     command += ["--folder", str(file.parent / "runs")]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=RUN_S, check=False)
+    return subprocess.run(command, capture_output=True, text=True, timeout=RUN_S, check=False)
+
+
+def check_holds(file: Path) -> None:
+    done = run(file)
     assert done.returncode == 0, done.stdout + done.stderr
     verdict, report = done.stdout.splitlines()[-2:]
     assert verdict == "verdict: held"
@@ -56,6 +60,16 @@ def test_a_hook_a_burst_and_the_users_invariant_work_in_real_processes(tmp_path:
     answers = [event for event in map(json.loads, history.splitlines()) if event["type"] == "ok"]
     assert sum("burst" in event["process"] for event in answers) == 50
     assert max(event["value"]["shown"] for event in answers) > 1_000_000
+
+
+def test_a_check_of_a_variable_that_the_hosts_changed_is_unknown(tmp_path: Path) -> None:
+    (tmp_path / "wallets.py").write_text(WALLETS)
+    expect = ["wallets:no_overdraft holds", "wallets:no_deposit_is_lost holds"]
+    keys = {"hosts": 1, "duration": "0.5 s", "on_start": "wallets:overdraws", "expect": expect}
+    done = run(write(tmp_path, DEPOSITS + 'timeout = "30 s"', **keys))
+    assert done.returncode == 3, done.stdout + done.stderr
+    assert "cannot see `OVERDRAFTS`" in done.stdout
+    assert "held    wallets:no_deposit_is_lost" in done.stdout
 
 
 @pytest.mark.skipif(os.environ.get("QUORATE_SOAK") != "1", reason="needs QUORATE_SOAK=1")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from quorate.chaos.live.runner.options import OPERATIONS_PER_S_MIN, Word
 from quorate.chaos.report.fault_spans import Fault
@@ -19,6 +19,7 @@ Checker = Callable[[History], Verdict | list[Verdict]]
 OUR_BUGS = ("InvariantBroken", "CorruptStorage")
 """A host that stops with one of these errors has found a bug in quorate."""
 NOTES_MAX = 20
+NO_VERDICT = Verdict("unknown", "check", 0, notes=["the check returned no verdict"])
 
 
 @dataclass(slots=True)
@@ -32,13 +33,20 @@ class Summary:
 
 
 def ask(evaluate: Checker, history: History) -> list[Verdict]:
-    """Run a checker. If it raises an exception, its verdict is unknown."""
+    """Run a checker. If it raises an exception or checks nothing, its verdict is unknown."""
     try:
         found = evaluate(history)
     except Exception as error:
         text = f"the check raised {type(error).__name__}: {error}"
         return [Verdict("unknown", "check", len(history.operations), notes=[text])]
-    return found if isinstance(found, list) else [found]
+    if not found:
+        return [NO_VERDICT]
+    return [
+        replace(verdict, verdict="unknown", notes=[*verdict.notes, "no operation was checked"])
+        if verdict.verdict == "held" and not verdict.operations
+        else verdict
+        for verdict in (found if isinstance(found, list) else [found])
+    ]
 
 
 def check_hosts(errors: Sequence[tuple[str, str]]) -> list[Verdict]:

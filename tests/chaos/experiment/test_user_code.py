@@ -62,6 +62,19 @@ def statements_are_whole(calls):
 def misspelled(calls):
     return all(call.result > 0 for call in calls if call.method == "depsit")
 
+def filters_by_result(calls):
+    for call in calls:
+        if call.result and call.method == "depsit":
+            assert call.result > 0
+
+OVERDRAFTS = []
+
+async def overdraws(host):
+    OVERDRAFTS.append(host.id)
+
+def no_overdraft(calls):
+    assert calls[0].result and not OVERDRAFTS
+
 def refuses(calls):
     return False
 
@@ -171,6 +184,7 @@ def test_a_function_gets_the_arguments_and_the_whole_result(folder: Path) -> Non
 def test_only_a_function_that_examines_calls_and_accepts_them_holds(folder: Path) -> None:
     expected = {
         "misspelled": ("unknown", "nothing was examined"),
+        "filters_by_result": ("unknown", "reached none of its assertions"),
         "refuses": ("broken", "returned False"),
         "bare": ("broken", "assert calls[0].result is None (bare, line"),
         "crashes": ("unknown", "AttributeError"),

@@ -196,7 +196,7 @@ def test_agents_that_use_time_and_randomness_repeat_too(
     first, again = ((one.folder / "history.jsonl").read_text() for one in results)
     assert first == again
     assert results[0].operations > 0
-    assert results[0].notes == ["nothing was checked: add an expectation about the calls"]
+    assert results[0].notes == ["nothing was checked: add an expectation"]
 
 
 def test_ctrl_c_keeps_the_partial_results(tmp_path: Path) -> None:
