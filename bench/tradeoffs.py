@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from quorate.bench import plots, results_file
-from quorate.bench.cases.tradeoffs import Settings, ask
+from quorate.bench.cases.tradeoffs import DATA_BYTES_MAX, Settings, ask
 from quorate.bench.plan import FULL
 from quorate.bench.report import tradeoffs as report
 from quorate.bench.report.blocks import as_text
@@ -57,6 +57,9 @@ OPTIONS = (
     Option("value_bytes", int, 1, 1_000_000, "the size of each value"),
     Option("hosts", int, 3, 7, "the number of host processes"),
     Option("bound_ms", int, 1, 60_000, "the bound of bounded reads"),
+    Option("read_percent", float, 0, 100, "the share of reads in your mix"),
+    Option("keys", int, 1, 100_000, "the number of keys in your mix"),
+    Option("contention_percent", float, 0, 100, "the share of your mix that uses one hot key"),
     Option("seconds", float, 0.05, 30, "the length of one measurement"),
     Option("repetitions", int, 1, 20, "how often latency and throughput are measured"),
 )
@@ -136,6 +139,11 @@ def _problem(settings: Settings, data: Path | None, out: Path) -> str | None:
         return (
             f"this run would take {settings.duration_s() / 60:.0f} minutes, and the limit is "
             f"{QUESTION_WITHIN_S / 120:.0f}: lower --seconds or --repetitions"
+        )
+    if settings.keys * settings.value_bytes > DATA_BYTES_MAX and settings.keys != Settings().keys:
+        return (
+            f"{settings.keys:,} keys of {settings.value_bytes:,} bytes exceed "
+            f"{DATA_BYTES_MAX:,} bytes: lower --keys or --value-bytes"
         )
     if data is not None and not data.is_dir():
         return f"--data {data} is not a folder"

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 from quorate.bench.cases import partition
 from quorate.bench.cases.context import Context
 from quorate.bench.cases.staleness import Case, reading, writing
+from quorate.bench.load import closed_loop
 from quorate.bench.load.closed_loop import Load, summary_of
 from quorate.bench.load.histogram import Histogram
 from quorate.bench.load.sampled_calls import Trial, together
@@ -68,6 +69,15 @@ LEVELS = (
     Level("local read", "get", "local", Case("eventual", "local")),
 )
 WRITE_LEVELS = tuple(level.level for level in LEVELS if level.op == "put")
+MIXES = (
+    ("strong", "linearizable"),
+    ("session", "session"),
+    ("eventual", "bounded"),
+    ("eventual", "local"),
+    ("crdt", "local"),
+)
+"""The levels of the writes and the reads at which the user's mix runs."""
+MIX_CALLERS_PER_HOST = 8
 CASES = tuple(dict.fromkeys(level.stale for level in LEVELS))
 
 
@@ -79,6 +89,9 @@ class Settings:
     delay_ms: float = 1.0
     value_bytes: int = 100
     bound_ms: int = 500
+    read_percent: float = 90.0
+    keys: int = 100
+    contention_percent: float = 0.0
     seconds: float = 1.0
     repetitions: int = 3
 
@@ -92,13 +105,18 @@ class Settings:
         return min(0.3, self.seconds / 2) + 4 * self.delay_ms / 1000
 
     @property
-    def keys(self) -> int:
+    def mix_keys(self) -> int:
+        """`keys`, whose default is too many for the largest values."""
+        return min(self.keys, DATA_BYTES_MAX // self.value_bytes)
+
+    @property
+    def level_keys(self) -> int:
         """Fewer for large values, and for measurements that are too short to use them all."""
         return min(KEYS_MAX, DATA_BYTES_MAX // self.value_bytes, round(2 * KEYS_MAX * self.seconds))
 
     @property
     def in_flight(self) -> int:
-        return min(IN_FLIGHT_MAX_OPS, self.keys)
+        return min(IN_FLIGHT_MAX_OPS, self.level_keys)
 
     def rate(self, per_s: float, share: float = 1.0) -> float:
         """Return `per_s`, or less if the values would exceed `share` of the byte limit."""
@@ -106,7 +124,8 @@ class Settings:
 
     def duration_s(self) -> float:
         """Estimate the length of the whole run."""
-        loads = 2 * len(LEVELS) * self.repetitions * (self.seconds + self.warmup_s + 0.3)
+        count = 2 * len(LEVELS) + len(MIXES)
+        loads = count * self.repetitions * (self.seconds + self.warmup_s + 0.3)
         return 10 + loads + len(CASES) * 2 * self.seconds + PARTITIONS * (self.partition_s + 4)
 
 
@@ -115,7 +134,7 @@ async def ask(settings: Settings, context: Context) -> None:
     hosts = tuple(string.ascii_lowercase[: settings.hosts])
     links = partial(RelayLinks, delay_s=settings.delay_ms / 1000)
     async with context.running(partial(ProbeGroup, hosts, links=links)) as group:
-        await group.open(settings.keys, settings.value_bytes, replicas=len(hosts))
+        await group.open(settings.level_keys, settings.value_bytes, replicas=len(hosts))
         await group.all("fill_strong")
         run = _Run(settings, group)
         await run.settle()
@@ -123,6 +142,8 @@ async def ask(settings: Settings, context: Context) -> None:
             context.echo(f"latency and throughput, {n + 1} of {settings.repetitions}")
             for level in LEVELS:
                 await run.loads(level)
+        context.echo("your mix")
+        mixes = [await run.mix(*levels) for levels in MIXES]
         context.echo("staleness")
         for case in CASES:
             await run.staleness(case)
@@ -134,6 +155,9 @@ async def ask(settings: Settings, context: Context) -> None:
         "in_flight": settings.in_flight,
         "partition_s": settings.partition_s,
         "deadline_s": partition.WITHIN_S,
+        "keys": settings.mix_keys,
+        "mix_callers": MIX_CALLERS_PER_HOST * settings.hosts,
+        "mixes": mixes,
         "rows": [run.row(level) for level in LEVELS],
     }
 
@@ -173,6 +197,30 @@ class _Run:
             loads[level].append(await group.load_levels(work, hosts))
         if level.op == "put":
             await self.settle()
+
+    async def mix(self, written: str, read: str) -> dict[str, Any]:
+        """Run the user's mix at one pair of levels on all hosts, and return its row."""
+        group, settings = self._group, self._settings
+        names = [f"mix/{written}/{read}", settings.mix_keys, written]
+        await group.call(group.hosts[0], "mix_fill", names=names)
+        await self.settle()
+        shared = ("warmup_s", "seconds", "bound_ms", "read_percent", "contention_percent")
+        work: dict[str, Any] = {name: getattr(settings, name) for name in shared}
+        work |= {"names": names, "in_flight": MIX_CALLERS_PER_HOST, "read": read}
+        loads: list[Load] = []
+        updates = 0
+        for _ in range(settings.repetitions):
+            answers = await group.all("mix_load", **work)
+            loads.append(closed_loop.together([Load.from_json(answer) for answer in answers]))
+            updates += sum(answer["updates"] for answer in answers)
+        await self.settle()
+        total = await group.call(group.hosts[0], "mix_total", names=names)
+        lost = max(0, updates - total)  # an update that timed out may count too
+        return summary_of(loads) | {
+            "name": f"{written.replace('crdt', 'CRDT')} write, {read} read",
+            "acknowledged_updates": updates,
+            "lost_percent": 100 * divided(lost, updates),
+        }
 
     async def settle(self) -> None:
         """Wait until every host has all writes, so that the next load does not pay for them."""

@@ -84,14 +84,35 @@ def blocks(found: dict[str, Any]) -> list[Block]:
         "Lost, In conflict: both sides of the partition add 1 to the same keys. The share of the "
         "acknowledged updates that the values lack afterwards, and the share whose key is on a "
         "conflict feed.",
-        *(_errors(row) for row in found["rows"] if row["errors"]),
+        *(_errors(row) for row in [*found["rows"], *found.get("mixes", ())] if row["errors"]),
     )
     lines = [
         line
         for note in notes
         for line in textwrap.wrap(note, LINE_CHARACTERS, subsequent_indent="  ")
     ]
-    return [Lines([setup(found)]), table(found), Lines(lines)]
+    return [Lines([setup(found)]), table(found), Lines(lines), *_mix_blocks(found)]
+
+
+def _mix_blocks(found: dict[str, Any]) -> list[Block]:
+    """Return the comparison on the user's mix, which a stored result may lack."""
+    if "mixes" not in found:
+        return []
+    heading = [
+        f"Your mix: {found['read_percent']:g}% reads, {found['keys']:,} keys, "
+        f"{found['contention_percent']:g}% of the calls on one hot key, "
+        f"{found['mix_callers']} callers, no partition.",
+        "Each write reads its key and adds 1. Lost: the acknowledged writes that the values lack.",
+    ]
+    mixes = Table.of(
+        found["mixes"],
+        ("Levels", lambda row: row["name"]),
+        ("p50", lambda row: duration(row["p50_us"] / 1000)),
+        ("p99", lambda row: duration(row["p99_us"] / 1000)),
+        ("Throughput", lambda row: rate(row["ops_per_s"])),
+        ("Lost", lambda row: share(metric(row, "lost_percent"))),
+    )
+    return [Lines(heading), mixes]
 
 
 def _errors(row: Row) -> str:

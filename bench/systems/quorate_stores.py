@@ -110,6 +110,6 @@ class StoreGroup(QuorateGroup):
 
 
 class ProbeGroup(StoreGroup):
-    """Hosts that also time individual calls."""
+    """Hosts that also time individual calls, and run a user's mix."""
 
-    command_set: ClassVar[str] = "single_calls:ProbeCommands"
+    command_set: ClassVar[str] = "mix:MixCommands"

@@ -72,6 +72,7 @@ def test_a_run_without_matplotlib_shows_what_each_level_gives_up(
     tmp_path: Path, hosts: int, delay_ms: int, value_bytes: int
 ) -> None:
     options = f"--hosts {hosts} --delay-ms {delay_ms} --value-bytes {value_bytes} --seconds 0.05"
+    options += " --read-percent 50 --keys 10 --contention-percent 80"
     done = subprocess.run(
         command(tmp_path, *options.split(), "--repetitions", "1"),
         env=ENV,
@@ -105,6 +106,11 @@ def test_a_run_without_matplotlib_shows_what_each_level_gives_up(
     assert rows["local read"]["stale_minority_ms"] > 0
     assert_only_weak_registers_lose_updates(rows)
 
+    assert "Your mix: 50% reads, 10 keys, 80% of the calls on one hot key" in done.stdout
+    assert all(row["acknowledged_updates"] and not row["errors"] for row in found["mixes"])
+    lossless = [row["name"] for row in found["mixes"] if row["lost_percent"] == 0]
+    assert lossless == ["strong write, linearizable read", "CRDT write, local read"]
+
 
 def test_ctrl_c_stops_the_hosts_and_removes_their_data(tmp_path: Path) -> None:
     with subprocess.Popen(
@@ -131,6 +137,7 @@ def test_ctrl_c_stops_the_hosts_and_removes_their_data(tmp_path: Path) -> None:
         *("--delay-ms -1", "--delay-ms nan", "--delay-ms 5ms", "--delay-ms 101"),
         *("--value-bytes 0", "--value-bytes 2000000", "--hosts 1", "--hosts 3.5"),
         *("--seconds 0", "--seconds inf", "--repetitions 0", "--bound-ms 0"),
+        *("--read-percent 101", "--keys 0", "--contention-percent -1"),
     ],
 )
 def test_a_bad_number_is_named_with_its_range(
@@ -148,6 +155,7 @@ def test_a_bad_number_is_named_with_its_range(
     [
         ("--out file", "--out file is not a writable folder"),
         ("--data absent", "--data absent is not a folder"),
+        ("--keys 50000 --value-bytes 1000", "lower --keys or --value-bytes"),
         ("--seconds 30 --repetitions 20", "lower --seconds or --repetitions"),
     ],
 )
