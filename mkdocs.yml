@@ -144,6 +144,7 @@ nav:
       - Tests and measurements:
           - Testing: reference/testing.md
           - Experiments: reference/experiments.md
+          - Experiments on your own program: reference/own-program.md
           - History checkers: reference/history-checkers.md
           - Benchmarks: reference/benchmarks.md
           - Scaling: reference/scaling.md

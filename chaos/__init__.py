@@ -4,8 +4,32 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from quorate.chaos.experiment.records import append
+
 if TYPE_CHECKING:
     from quorate.chaos.live.runner.options import RunResult
+
+
+def record(name: str, /, **fields: Any) -> None:
+    """Record what the program has done, for the expectations of an experiment.
+
+    Outside an experiment, the call does nothing. It can be made from any thread.
+
+    Args:
+        name: The name by which expectations refer to the record.
+        **fields: JSON values. The built-in expectations read `token`, `shard`, `sent` and `seen`.
+
+    Raises:
+        UsageError: In an experiment, the name is not a string, or a field is not JSON.
+
+    Example:
+        ```python
+        from quorate import chaos
+
+        chaos.record("reports", token=7)
+        ```
+    """
+    append(name, fields)
 
 
 async def run(**options: Any) -> RunResult:

@@ -14,18 +14,21 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise
+from pathlib import Path
 from typing import Final
 
 from quorate.chaos.experiment.agent_loader import user_function
-from quorate.chaos.experiment.model import Expectation, Experiment, client_operations
+from quorate.chaos.experiment.coordination_checks import Finding, check_coordination
+from quorate.chaos.experiment.model import ABOUT_RECORDS, Expectation, Experiment, client_operations
 from quorate.chaos.experiment.module_state import Variable
 from quorate.chaos.experiment.parse_expectations import STOP_MIN_S, concerns, interval_s
+from quorate.chaos.experiment.records import read_records
 from quorate.chaos.experiment.user_checks import agent_calls, check
 from quorate.chaos.report import units
 from quorate.chaos.report.fault_spans import Fault, Frame, film
 from quorate.chaos.report.outages import OUTAGE_MIN_S, Outage, Period, measure
 from quorate.chaos.report.run_data import Call, RunData
-from quorate.consistency.check.verdict import Verdict, Word
+from quorate.consistency.check.verdict import Verdict
 from quorate.core.structures.histogram import percentile
 
 ERROR_CHARS_MAX: Final = 200
@@ -39,8 +42,6 @@ CHECKED: Final = {
 """Expectations that a checker decides: its model, the anomaly that counts, and the reason."""
 SKIPPED: Final = "skipped"
 """The verdict of an expectation that cannot apply to the cluster. It counts neither way."""
-Finding = tuple[Word, str]
-"""A verdict and its reason."""
 
 
 def evaluate(
@@ -48,6 +49,7 @@ def evaluate(
     recorded: RunData,
     verdicts: Sequence[Verdict],
     changed_elsewhere: Collection[Variable] = (),
+    folder: Path = Path(),
 ) -> list[dict[str, str]]:
     """Decide each expectation of an experiment.
 
@@ -57,13 +59,16 @@ def evaluate(
             timeline, on the history's clock.
         verdicts: The verdicts of the checkers, which run whatever the file expects.
         changed_elsewhere: The variables of the user's modules that other processes have changed.
+        folder: The folder of the run, which has the program's records.
 
     Returns:
         The `text`, `verdict` and `reason` of each expectation, in the file's order.
     """
     found: list[dict[str, str]] = []
     for expectation in experiment.expectations:
-        if expectation.function:
+        if expectation.kind in ABOUT_RECORDS:
+            word, reason = _of_records(experiment, expectation, recorded, changed_elsewhere, folder)
+        elif expectation.function:
             function = user_function(expectation.function, experiment.path.parent)
             word, reason = check(function, agent_calls(recorded.calls), changed_elsewhere)
         elif expectation.kind == "converges" and len(experiment.hosts) == 1:
@@ -74,6 +79,26 @@ def evaluate(
             word, reason = _Timing(experiment, expectation, recorded).decide()
         found.append({"text": expectation.text, "verdict": word, "reason": reason})
     return found
+
+
+def _of_records(
+    experiment: Experiment,
+    expectation: Expectation,
+    recorded: RunData,
+    changed_elsewhere: Collection[Variable],
+    folder: Path,
+) -> Finding:
+    try:
+        records = read_records(folder, recorded.zero_s)  # each check must examine its own
+    except ValueError as error:
+        return "unknown", f"the records are incomplete: {error}"
+    if not records:
+        return "unknown", "nothing was recorded: call `quorate.chaos.record` in the program"
+    if expectation.function:
+        function = user_function(expectation.function, experiment.path.parent)
+        return check(function, records, changed_elsewhere)
+    end_s = recorded.run["timeline"][1] - recorded.zero_s
+    return check_coordination(expectation, records, recorded.faults, experiment.hosts, end_s)
 
 
 def never_acknowledged(experiment: Experiment, calls: Sequence[Call]) -> Iterator[str]:

@@ -59,5 +59,6 @@ def _leaks(
     allowed_bytes = 2000 * condition.rate_kb_s * interval_s + CHUNK_BYTES
     is_too_wide = condition.kind != "slow" and heard_bytes > allowed_bytes
     delay_ms = min(condition.latency_ms - condition.jitter_ms, 1000)
-    is_too_fast = condition.kind != "narrow" and age_s > PING_S and 0 < new["rtt_ms"] < delay_ms / 2
+    is_measured = age_s > PING_S + 2 * condition.latency_ms / 1000  # a delayed ping has returned
+    is_too_fast = condition.kind != "narrow" and is_measured and 0 < new["rtt_ms"] < delay_ms / 2
     return is_too_wide or is_too_fast

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import asdict
+from functools import partial
 from math import inf
 from pathlib import Path
 from time import monotonic
@@ -14,6 +15,7 @@ from typing import ClassVar
 from quorate.chaos.experiment import worker
 from quorate.chaos.experiment.link_check import check_links
 from quorate.chaos.experiment.model import Experiment, Operation
+from quorate.chaos.experiment.program_cluster import ProgramCluster
 from quorate.chaos.experiment.run import ExperimentRun, options_for
 from quorate.chaos.faults.partitions import Pair
 from quorate.chaos.live.cluster.cluster import LabCluster
@@ -77,12 +79,17 @@ class _LiveRun(ExperimentRun):
     async def _act(self) -> None:
         assert self.cluster is not None, "the cluster is not open"
         self._spawn(self._report_progress())
+        programs = self.cluster if isinstance(self.cluster, ProgramCluster) else None
+        if programs:
+            await programs.start_clients()
         timeline = self.begin(LiveStage(self.cluster), self._send)
         self._spawn(check_links(self.cluster, timeline.failures.append))
         await self.load()
         self.progress.enter("faults", self.experiment.duration_s)
         await timeline.run(self.experiment.timeline, self.experiment.duration_s)
         await self.heal()
+        if programs:
+            await programs.stop_clients()
         await self.unload()
         await self.read_finally()
 
@@ -123,10 +130,12 @@ async def run_live(
         UsageError: There is no such bug, or an agent class cannot be loaded.
     """
     if plant:
-        from quorate.chaos.mutants.catalogue import live_mutant
+        from quorate.chaos.mutants.catalogue import portable_mutant
 
-        live_mutant(plant)
+        portable_mutant(plant)
     options = options_for(experiment, folder, plant, report=report)
     run = _LiveRun(experiment, options, echo)
     run.worker |= worker.settings_for(experiment)
+    if experiment.programs:
+        run.make_cluster = partial(ProgramCluster, experiment)
     return await run.go()

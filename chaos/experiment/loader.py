@@ -11,32 +11,27 @@ from typing import Any, Final, cast
 
 from quorate.chaos.experiment import parse_values
 from quorate.chaos.experiment.agent_loader import agent_class, user_function
-from quorate.chaos.experiment.model import Experiment
+from quorate.chaos.experiment.model import MANAGED, Experiment
 from quorate.chaos.experiment.parse_expectations import read_expectations
 from quorate.chaos.experiment.parse_operations import read_mix
+from quorate.chaos.experiment.parse_programs import read_programs
 from quorate.chaos.experiment.parse_timeline import read_timeline
 from quorate.chaos.experiment.source_text import Place, Source
 from quorate.chaos.live.runner.options import HOSTS_MAX
 from quorate.core.errors import UsageError
 from quorate.hosts.node.runtime.wiring import raft_config_of
-from quorate.hosts.settings.config import Settings, check_host_id, make_settings
+from quorate.hosts.settings.config import Settings, make_settings
 from quorate.hosts.settings.value_checks import checked_path
 
 KEYS: Final = (
     *("description", "hosts", "duration", "seed", "replicas", "agents", "timeline", "expect"),
-    *("operations", "settings", "host_settings", "on_start"),
+    *("operations", "settings", "host_settings", "on_start", "command", "clients", "env"),
 )
-MISPLACED: Final = [
-    key for key in KEYS if key not in ("hosts", "operations", "settings", "host_settings")
-]
+TABLES: Final = ("operations", "settings", "host_settings", "clients", "env")
+MISPLACED: Final = [key for key in KEYS if key not in ("hosts", *TABLES)]
 """The top-level keys that no table has."""
 SEED_BITS_MAX: Final = 63
 NAME_CHARS_MAX: Final = 60
-MANAGED: Final = (
-    *("cluster", "listen", "advertise", "peers", "founders", "join", "found", "restored", "dial"),
-    *("secret", "tls", "admin", "admin_token", "admin_tokens", "admin_tls", "tune_interpreter"),
-)
-"""Settings that belong to the runner, which connects the hosts and owns their processes."""
 
 
 def load(path: str | Path) -> Experiment:
@@ -71,6 +66,8 @@ def load(path: str | Path) -> Experiment:
     if not hosts:  # everything else refers to them
         source.raise_mistakes()
     agents = _imported(source, "agents", agent_class, file.parent)
+    programs = read_programs(source, hosts, file.parent)
+    clients = [name for name in programs if name not in hosts]
     mix = read_mix(source, hosts, file.parent, duration_s or 0.0)
     if "replicas" in values:
         with source.at("replicas"):
@@ -78,7 +75,7 @@ def load(path: str | Path) -> Experiment:
             replicas = parse_values.integer(values["replicas"], what, 1, len(hosts))
             mix = mix and tuple(dataclasses.replace(entry, replicas=replicas) for entry in mix)
     expectations = read_expectations(source, hosts, mix, file.parent)
-    if mix and any(expectation.function for expectation in expectations):
+    if mix and any(expectation.kind == "function" for expectation in expectations):
         mix = tuple(dataclasses.replace(entry, records_results=True) for entry in mix)
     if isinstance(values.get("on_start"), str):  # one hook or a list, as in the pytest marker
         values["on_start"] = [values["on_start"]]
@@ -88,12 +85,13 @@ def load(path: str | Path) -> Experiment:
         hosts=_host_settings(source, hosts),
         duration_s=duration_s or 0.0,
         operations=mix or (),
-        timeline=read_timeline(source, hosts, duration_s or float("inf"), mix),
+        timeline=read_timeline(source, hosts, duration_s or float("inf"), mix, clients),
         expectations=expectations,
         agents=tuple(dict.fromkeys([*agents, *(one.agent for one in mix or () if one.agent)])),
         seed=seed,
         description=description,
         on_start=tuple(_imported(source, "on_start", user_function, file.parent)),
+        programs=programs,
     )
     source.raise_mistakes()
     return experiment
@@ -101,7 +99,9 @@ def load(path: str | Path) -> Experiment:
 
 def _lift_misplaced(source: Source) -> None:
     """Report top-level keys below a table header, where TOML makes them part of that table."""
-    tables: list[tuple[Place, Any]] = [(("settings",), source.values.get("settings"))]
+    tables: list[tuple[Place, Any]] = [
+        ((key,), source.values.get(key)) for key in ("settings", "clients", "env")
+    ]
     operations, own = source.values.get("operations"), source.values.get("host_settings")
     if isinstance(operations, list):
         tables += [(("operations", i), one) for i, one in enumerate(cast("list[Any]", operations))]
@@ -122,12 +122,7 @@ def _hosts(value: object) -> tuple[str, ...]:
     if not 1 <= len(names) <= HOSTS_MAX:
         raise UsageError(f"there must be 1 to {HOSTS_MAX} hosts, not {len(names)}")
     for name in names:
-        if not re.fullmatch(r"[a-z][a-z0-9-]*", name):
-            raise UsageError(
-                f"the host name {name!r} must start with a letter, and consist of a-z, 0-9 and -"
-            )
-        if check_host_id(name) in parse_values.RESERVED:
-            raise UsageError(f"{name!r} has a meaning in the timeline: choose another host name")
+        parse_values.process_name(name, "host")
         if names.count(name) > 1:
             raise UsageError(f"the host {name!r} is listed twice")
     return tuple(names)

@@ -29,9 +29,28 @@ ActionKind = Literal[
     "burst",
 ]
 ExpectationKind = Literal[
-    "no-lost-writes", "resumes", "never-stops", "linearizable", "converges", "latency", "function"
+    "no-lost-writes",
+    "resumes",
+    "never-stops",
+    "linearizable",
+    "converges",
+    "latency",
+    "function",
+    "records",
+    "one-holder",
+    "singleton",
+    "shards",
+    "configuration",
 ]
 
+MANAGED: Final = (
+    *("cluster", "listen", "advertise", "peers", "founders", "join", "found", "restored", "dial"),
+    *("secret", "tls", "admin", "admin_token", "admin_tokens", "admin_tls", "tune_interpreter"),
+)
+"""Settings that belong to the runner, which connects the hosts and owns their processes."""
+ABOUT_RECORDS: Final = ("records", "one-holder", "singleton", "shards", "configuration")
+HOLDER: Final = "holder of "
+"""Begins a target: the process that has recorded the highest token under the name that follows."""
 LINK_ACTIONS: Final = ("isolate", "partition", "cut", "latency", "bandwidth")
 DISK_ACTIONS: Final = ("slow-disk", "stalled-disk")
 WRITE_LEVELS: Final = ("strong", "session", "eventual", "crdt")
@@ -130,7 +149,19 @@ class Expectation:
     percentile: float = 99.0
     line: int = 0
     function: str = ""
-    """The user's function that checks the calls, as `module:function`."""
+    """The user's function that checks the calls or the records, as `module:function`."""
+    name: str = ""
+    """The name of the records that count."""
+    count: int = 0
+    """The number of shards."""
+
+
+@dataclass(frozen=True, slots=True)
+class Program:
+    """The user's command for one host or client, and its further environment variables."""
+
+    command: tuple[str, ...]
+    env: Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,3 +184,10 @@ class Experiment:
     description: str = ""
     on_start: tuple[str, ...] = ()
     """The hooks to run on every host that starts, as `module:function`."""
+    programs: Mapping[str, Program] = field(default_factory=dict[str, Program])
+    """By the name of the host or the client."""
+
+    @property
+    def clients(self) -> tuple[str, ...]:
+        """The names of the programs that are not hosts."""
+        return tuple(name for name in self.programs if name not in self.hosts)

@@ -38,10 +38,12 @@ class ModuleState:
 def _contents(variable: Variable) -> str:
     module, name = variable
     value: object = getattr(sys.modules[module], name, None)
-    if type(value).__module__ == module:
-        return repr((value, getattr(value, "__dict__", None)))
-    is_data = isinstance(value, Collection | int | float | None)
-    return repr(value) if is_data else ""
+    try:
+        if type(value).__module__ == module:
+            return repr((value, getattr(value, "__dict__", None)))
+        return repr(value) if isinstance(value, Collection | int | float | None) else ""
+    except Exception:  # the user's `__repr__` failed, or a thread is changing the value
+        return "unreadable"
 
 
 @contextmanager

@@ -15,6 +15,7 @@ from typing import Final
 from quorate.chaos.experiment import parse_values
 from quorate.chaos.experiment.agent_loader import user_function
 from quorate.chaos.experiment.model import (
+    ABOUT_RECORDS,
     ROLES,
     Expectation,
     ExpectationKind,
@@ -23,6 +24,7 @@ from quorate.chaos.experiment.model import (
 )
 from quorate.chaos.experiment.source_text import Source
 from quorate.core.errors import UsageError
+from quorate.core.machine.limits import SHARDS_MAX
 
 EXPECTATIONS_MAX: Final = 100
 STOP_MIN_S: Final = 0.5
@@ -45,6 +47,23 @@ FORMS: Final[dict[ExpectationKind, tuple[str, str]]] = {
         "99% of local reads take less than 50 ms",
     ),
     "function": (r"(?P<function>\S+:\S+) holds", "module:function holds"),
+    "records": (
+        r"(?P<function>\S+:\S+) holds for the records",
+        "module:function holds for the records",
+    ),
+    "one-holder": (r"(?P<name>\S+) has at most one holder", "reports has at most one holder"),
+    "singleton": (
+        r"singleton (?P<name>\S+) resumes within (?P<limit>.+)",
+        "singleton reports resumes within 5 s",
+    ),
+    "shards": (
+        r"all (?P<count>[0-9]+) shards of (?P<name>\S+) are owned within (?P<limit>.+)",
+        "all 8 shards of orders are owned within 5 s",
+    ),
+    "configuration": (
+        r"configuration (?P<name>\S+) arrives within (?P<limit>.+)",
+        "configuration pricing arrives within 1 s",
+    ),
 }
 """For each kind of expectation, its pattern and an example."""
 
@@ -67,7 +86,7 @@ def read_expectations(
                 name = expectation.function
                 if name and inspect.iscoroutinefunction(user_function(name, folder)):
                     raise UsageError(f"define {name!r} with `def`, not with `async def`")
-                if mix is not None:
+                if mix is not None and expectation.kind not in ABOUT_RECORDS:
                     _check_subject(expectation, mix)
                 found.append(replace(expectation, line=source.line(("expect", index))))
     return tuple(found)
@@ -95,6 +114,8 @@ def parse_expectation(entry: object, hosts: Sequence[str]) -> Expectation:
                 else None,
                 percentile=share,
                 function=parts.get("function", ""),
+                name=parts.get("name", ""),
+                count=parse_values.integer(int(parts.get("count", 1)), "shards", 1, SHARDS_MAX),
             )
     examples = [example for _, example in FORMS.values()]
     near = difflib.get_close_matches(text, examples, n=1, cutoff=0.6) or examples
@@ -126,7 +147,9 @@ def operations_of(subject: Expectation, mix: Sequence[Operation]) -> tuple[Opera
         there = dict.fromkeys(
             f"{one.level} {noun}" for one in mix for noun in NOUNS if one.kind in NOUNS[noun]
         )
-        raise UsageError(f"the experiment has no such operations; it has {', '.join(there)}")
+        raise UsageError(
+            f"the experiment has no such operations; it has {', '.join(there) or 'none'}"
+        )
     for host in subject.hosts:
         if host not in ROLES and not any(host in one.hosts for one in meant):
             raise UsageError(f"host {host!r} does not issue these operations")

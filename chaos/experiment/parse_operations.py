@@ -37,6 +37,8 @@ def read_mix(
     source: Source, hosts: Sequence[str], folder: Path, duration_s: float
 ) -> tuple[Operation, ...] | None:
     """Return the operations, or None if one of them is too wrong to say what it does."""
+    if "operations" not in source.values and {"command", "clients", "on_start"} & {*source.values}:
+        return ()  # the user's own code is the load
     entries: list[object] = []
     with source.at("operations"):
         listed = parse_values.items(source.values.get("operations", []), "[[operations]]")

@@ -11,6 +11,7 @@ from typing import Final, cast
 from quorate.chaos.experiment import parse_values
 from quorate.chaos.experiment.model import (
     DISK_ACTIONS,
+    HOLDER,
     LINK_ACTIONS,
     ROLES,
     Action,
@@ -65,7 +66,11 @@ KINDS: Final = {
 
 
 def read_timeline(
-    source: Source, hosts: Sequence[str], duration_s: float, mix: Sequence[Operation] | None
+    source: Source,
+    hosts: Sequence[str],
+    duration_s: float,
+    mix: Sequence[Operation] | None,
+    clients: Sequence[str] = (),
 ) -> tuple[Action, ...]:
     """Return the valid actions in order of time, and report the others to `source`.
 
@@ -80,7 +85,7 @@ def read_timeline(
         entries = listed
     for index, entry in enumerate(entries):
         with source.at("timeline", index):
-            action = parse_action(entry, hosts, mix)
+            action = parse_action(entry, hosts, mix, clients)
             _check_time(action, duration_s)
             found.append((index, replace(action, line=source.line(("timeline", index)))))
     if sum(action.count for _, action in found) > OPERATIONS_MAX:
@@ -94,7 +99,10 @@ def read_timeline(
 
 
 def parse_action(
-    entry: object, hosts: Sequence[str], mix: Sequence[Operation] | None = None
+    entry: object,
+    hosts: Sequence[str],
+    mix: Sequence[Operation] | None = None,
+    clients: Sequence[str] = (),
 ) -> Action:
     """Parse one entry of the timeline. Raises `UsageError`."""
     text = parse_values.sentence(entry, "an entry of the timeline")
@@ -112,7 +120,7 @@ def parse_action(
     usage = f'write "at TIME {form}", not {text!r}'
     if rest is None or (for_s is not None and verb in ("heal", "start", "send")):
         raise UsageError(usage)
-    targets = partial(parse_values.targets, known=(*hosts, *ROLES), usage=usage)
+    targets = partial(parse_values.targets, known=(*hosts, *clients, *ROLES), usage=usage)
     action = Action(cast(ActionKind, KINDS.get(verb, verb)), at_s, for_s)
     if verb == "add":
         delay_s = parse_values.seconds(rest[1], "the latency")
@@ -136,23 +144,28 @@ def parse_action(
         count = parse_values.integer(int(rest[1].replace(",", "")), "a burst", 1, BURST_CALLS_MAX)
         senders = targets(rest["hosts"] or "all")
         subject = Expectation("latency", text, rest["level"], NOUNS[rest["noun"]], senders)
-        operations = operations_of(subject, mix) if mix else ()
+        operations = () if mix is None else operations_of(subject, mix)
         action = replace(action, hosts=senders, count=count, operations=operations)
     elif verb in ("partition", "cut"):
         sides = rest.groups() if verb == "cut" else rest[1].split(" from ")
         action = replace(action, groups=tuple(targets(side) for side in sides))
     elif verb != "heal":
         action = replace(action, hosts=targets(rest[1] or "all"))
-    _check_targets(action, hosts)
+    _check_targets(action, hosts, clients)
     return action
 
 
-def _check_targets(action: Action, hosts: Sequence[str]) -> None:
+def _check_targets(action: Action, hosts: Sequence[str], clients: Sequence[str]) -> None:
     named = [*action.hosts, *(name for group in action.groups for name in group)]
-    if action.kind in LINK_ACTIONS and len(hosts) < 2:
+    if action.kind in LINK_ACTIONS and len(hosts) + len(clients) < 2:
         raise UsageError("a network fault needs at least two hosts")
+    if action.kind in DISK_ACTIONS and {*named} & {*clients}:
+        raise UsageError("a client has no disk: name a host")
+    if action.kind == "start" and any(name.startswith(HOLDER) for name in named):
+        raise UsageError("a process that is down holds nothing: name it, or write 'start all'")
+    members = [name for name in named if name not in clients]
     if "all" in named:
-        if len(named) > 1 and not (action.kind in ("latency", "bandwidth") and len(named) == 2):
+        if len(members) > 1 and not (action.kind in ("latency", "bandwidth") and len(named) == 2):
             raise UsageError("'all' includes the other hosts of this action: write 'the others'")
         return
     for name in named:
@@ -161,12 +174,13 @@ def _check_targets(action: Action, hosts: Sequence[str]) -> None:
     if named == ["others"]:
         raise UsageError("'the others' needs another host in the same action: write 'all'")
     followers = named.count("follower") + named.count("followers")
-    if len(named) > len(hosts) or followers >= len(hosts):
+    holders = sum(name.startswith(HOLDER) for name in named)  # each may be a client
+    if len(members) - holders > len(hosts) or followers >= len(hosts):
         raise UsageError(f"this action names more hosts than a cluster of {len(hosts)} has")
     if action.kind == "start" and {"leader", "follower"} & set(named):
         raise UsageError("a host that is down has no role: name it, or write 'start all'")
     is_open = {"others", "followers"} & set(named)
-    if action.kind == "partition" and len(named) < len(hosts) and not is_open:
+    if action.kind == "partition" and len(members) < len(hosts) and not is_open:
         raise UsageError("a partition must place every host: add the rest, or 'the others'")
 
 
@@ -190,7 +204,8 @@ def _check_order(action: Action, earlier: Sequence[Action]) -> None:
     down: dict[str, Action] = {}
     for one in lasting:
         if one.kind in ("kill", "stop"):
-            down |= dict.fromkeys(one.hosts, one)
+            # Like the leader, a holder is not known yet.
+            down |= {"leader" if name.startswith(HOLDER) else name: one for name in one.hosts}
         elif one.kind == "start":
             everybody = set(one.hosts) & set(ROLES)
             down = {} if everybody else {k: v for k, v in down.items() if k not in one.hosts}

@@ -6,9 +6,9 @@ import re
 from collections.abc import Collection, Sequence
 from typing import Any, Final, cast
 
-from quorate.chaos.experiment.model import ROLES
+from quorate.chaos.experiment.model import HOLDER, ROLES
 from quorate.core.errors import UsageError
-from quorate.hosts.settings.config import suggestion
+from quorate.hosts.settings.config import check_host_id, suggestion
 
 DURATION_MAX_S: Final = 3600.0
 SENTENCE_CHARS_MAX: Final = 1000
@@ -102,6 +102,17 @@ def sentence(value: object, what: str) -> str:
     return text
 
 
+def process_name(name: str, what: str) -> str:
+    """Return a valid name for a host or a client."""
+    if not re.fullmatch(r"[a-z][a-z0-9-]*", name):
+        raise UsageError(
+            f"the {what} name {name!r} must start with a letter, and consist of a-z, 0-9 and -"
+        )
+    if check_host_id(name) in RESERVED:
+        raise UsageError(f"{name!r} has a meaning in the timeline: choose another {what} name")
+    return name
+
+
 def targets(text: str, known: Sequence[str], usage: str = "") -> tuple[str, ...]:
     """Parse a list such as "the leader, b and a follower" into names from `known`.
 
@@ -110,6 +121,9 @@ def targets(text: str, known: Sequence[str], usage: str = "") -> tuple[str, ...]
     found: list[str] = []
     for part in re.split(r" ?, ?(?:and )?| and ", text):
         name = re.sub(r"^(the |(a|another) (?=follower$))", "", part.strip())
+        if usage and re.fullmatch(rf"{HOLDER}\S+", name):
+            found.append(name)
+            continue
         if usage and len(name.split()) > 2:  # "a follower" has two words
             raise UsageError(usage)
         found.append(choice(name, "host", known))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, ClassVar, cast
@@ -11,6 +12,7 @@ from typing import Any, ClassVar, cast
 from quorate.chaos.experiment.expectations import SKIPPED, evaluate, never_acknowledged
 from quorate.chaos.experiment.model import Experiment
 from quorate.chaos.experiment.module_state import Variable
+from quorate.chaos.experiment.records import read_records
 from quorate.chaos.experiment.timeline_runner import Send, Stage, Timeline
 from quorate.chaos.experiment.workload import MixWorkload, workload_for
 from quorate.chaos.live.runner import verdicts
@@ -97,10 +99,21 @@ class ExperimentRun(Run):
 
     def begin(self, stage: Stage, send: Send) -> Timeline:
         """Create the timeline, whose 0 s is now. Call this just before the load starts."""
-        self._timeline = timeline = Timeline(stage, self.options.host_ids, self._on_fault, send)
+        hosts, clients = self.options.host_ids, self.experiment.clients
+        timeline = Timeline(stage, hosts, self._on_fault, send, clients, self._holder)
+        self._timeline = timeline
         first_s = min((one.at_s for one in self.experiment.timeline), default=0.0)
         self._calm = (timeline.began_s, timeline.began_s + (first_s or self.experiment.duration_s))
         return timeline
+
+    def _holder(self, name: str) -> str:
+        """Return the process that has recorded the highest token under a name, if any."""
+        holders: dict[int, str] = {}
+        with suppress(ValueError):  # the expectations report damaged records
+            for record in read_records(self.folder.path, 0.0):
+                if record.name == name and type(token := record.fields.get("token")) is int:
+                    holders[token] = record.process
+        return holders[max(holders)] if holders else ""
 
     def is_unready(self, host: str) -> bool:
         """Return whether a host's clients must still wait for its rolling restart."""
@@ -131,7 +144,7 @@ class ExperimentRun(Run):
         answered = {op.f for op in verdicts.acknowledged(history)}
         if self._timeline is not None and self.failure is None:
             against += never_acknowledged(self.experiment, calls_of(history, 0.0))
-        elif not answered - {"final", "conflicts"}:
+        elif self.experiment.operations and not answered - {"final", "conflicts"}:
             against.append("no operation was acknowledged")
         expected = self._expected(history, evaluated)
         if verdicts.NO_VERDICT in evaluated:  # the mix has no operation on a store
@@ -157,4 +170,6 @@ class ExperimentRun(Run):
         zero_s = timeline.began_s
         calls, faults = calls_of(history, zero_s), faults_of(self.faults, zero_s)
         record = RunData(self.folder.path.name, self._facts(), calls, faults, history, zero_s)
-        return evaluate(self.experiment, record, evaluated, self._changed_elsewhere)
+        return evaluate(
+            self.experiment, record, evaluated, self._changed_elsewhere, self.folder.path
+        )

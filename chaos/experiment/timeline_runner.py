@@ -19,7 +19,14 @@ from itertools import combinations, count
 from math import inf
 from typing import Any, Protocol
 
-from quorate.chaos.experiment.model import DISK_ACTIONS, LINK_ACTIONS, ROLES, Action, Operation
+from quorate.chaos.experiment.model import (
+    DISK_ACTIONS,
+    HOLDER,
+    LINK_ACTIONS,
+    ROLES,
+    Action,
+    Operation,
+)
 from quorate.chaos.faults.partitions import Pair, around, between
 from quorate.chaos.live.cluster.links import OPEN, Condition
 from quorate.chaos.process.errors import LabError
@@ -27,7 +34,8 @@ from quorate.chaos.report import units
 from quorate.core.system.tasks import cancel_and_wait
 
 LEADER_S = 5.0
-"""How long an action waits for an election, if it needs to know the leader."""
+"""How long an action waits for an election, if it needs to know the leader or a holder."""
+HOLDER_POLL_S = 0.05
 READY_S = 30.0
 """How long a rolling restart waits for a host to serve again."""
 BURST_MIN_S = 1.0
@@ -80,7 +88,10 @@ class _Fault:
 
 
 class Timeline:
-    """Executes actions on the `hosts` of a stage, and passes each event to `on_fault`."""
+    """Executes actions on the `hosts` of a stage, and passes each event to `on_fault`.
+
+    The user's `clients` are targets only by name, or as the `holder` of a name.
+    """
 
     def __init__(
         self,
@@ -88,9 +99,13 @@ class Timeline:
         hosts: Sequence[str],
         on_fault: Callable[[dict[str, Any]], object],
         send: Send,
+        clients: Sequence[str] = (),
+        holder: Callable[[str], str] = lambda name: "",
     ) -> None:
         self._stage, self._hosts, self._on_fault = stage, tuple(hosts), on_fault
         self._send = send
+        self._clients = clients
+        self._holder = holder
         self.unready: set[str] = set()
         """The hosts that a rolling restart has taken out of service, as a load balancer would."""
         self._active: list[_Fault] = []
@@ -155,16 +170,30 @@ class Timeline:
 
     async def _resolve(self, action: Action) -> tuple[Groups, str]:
         """Return the hosts of each of the action's groups, and the leader if a role needs it."""
-        wanted = action.groups or (action.hosts or ("all",),)
+        written = action.groups or (action.hosts or ("all",),)
+        wanted = [[await self._replace_holder(word) for word in group] for group in written]
         words = {word for group in wanted for word in group}
         leader = ""
         if words & {"leader", "follower", "followers"}:
             leader = await self._stage.leader(LEADER_S)
-            timed = action.for_s and action.kind not in ("restart", "rolling-restart")
-            if timed and self._elapsed_s() >= action.at_s + (action.for_s or 0.0):
-                raise LabError("there was no leader before it was due to end")
+        timed = action.for_s and action.kind not in ("restart", "rolling-restart")
+        has_waited = leader or wanted != [list(group) for group in written]
+        if has_waited and timed and self._elapsed_s() >= action.at_s + (action.for_s or 0.0):
+            raise LabError(
+                f"there was no {'leader' if leader else 'holder'} before it was due to end"
+            )
         running = [host for host in self._hosts if self._stage.running(host)]
         return resolve(wanted, self._hosts, running, leader), leader
+
+    async def _replace_holder(self, word: str) -> str:
+        if not word.startswith(HOLDER):
+            return word
+        name, until_s = word.removeprefix(HOLDER), self._stage.now() + LEADER_S
+        while not (holder := self._holder(name)):
+            if self._stage.now() > until_s:
+                raise LabError(f"no process has recorded {name!r} with a token")
+            await asyncio.sleep(HOLDER_POLL_S)
+        return holder
 
     def _targets(self, action: Action, hosts: Sequence[str]) -> list[str]:
         """Leave out the hosts that are down, unless the action names them or nothing remains."""
@@ -175,7 +204,9 @@ class Timeline:
         names = [_named(group, leader) for group in groups]
         hosts, condition = min(groups, key=len), CUT
         if action.kind == "isolate":
-            pairs = [pair for host in hosts for pair in around([host], self._hosts)]
+            pairs = [
+                pair for host in hosts for pair in around([host], [*self._hosts, *self._clients])
+            ]
             text = f"isolate {names[0]}"
         elif action.kind == "partition":
             pairs = [pair for sides in combinations(groups, 2) for pair in between(*sides)]
@@ -193,6 +224,7 @@ class Timeline:
             condition = Condition("slow", latency_ms=delay_ms, jitter_ms=jitter_ms)
             text = f"add {delay_ms} ms between {names[0]} and {names[1]}"
         pairs = [pair for pair in dict.fromkeys(pairs) if pair[0] != pair[1]]
+        pairs = [pair for pair in pairs if not {*pair} <= {*self._clients}]
         if not pairs:
             raise LabError(f"{text!r} affects no link")
         if action.kind == "partition" and sum(map(len, groups)) > len(set[str]().union(*groups)):
@@ -206,6 +238,8 @@ class Timeline:
         delay_s, text = inf, f"stall {disk}"
         if action.kind == "slow-disk":
             delay_s, text = action.delay_s, f"slow {disk} by {units.seconds(action.delay_s)}"
+        if host in self._clients:
+            raise LabError(f"the client {host} has no disk")
         async with self._turns[host]:
             if not self._stage.running(host):
                 raise LabError(f"host {host} is not running")
@@ -253,7 +287,8 @@ class Timeline:
             self.unready.add(host)
             try:
                 await self._disturb_host(action, host, "" if number else leader)
-                await self._stage.ready(host, READY_S)
+                if host in self._hosts:
+                    await self._stage.ready(host, READY_S)
             finally:
                 self.unready.discard(host)
 

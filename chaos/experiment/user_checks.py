@@ -1,4 +1,4 @@
-"""Evaluates the expectation "module:function holds", in which the user checks the agent calls."""
+"""Evaluates the expectation "module:function holds", the user's check of calls or records."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from types import FrameType
 from typing import Any
 
 from quorate.chaos.experiment.module_state import Variable, hidden
+from quorate.chaos.experiment.records import Record
 from quorate.chaos.report.run_data import Call
 from quorate.consistency.check.verdict import Word
 from quorate.core.values.codec import decode_value
@@ -70,7 +71,7 @@ def agent_calls(recorded: Iterable[Call]) -> list[AgentCall]:
 
 def check(
     function: Callable[[Any], object],
-    items: Sequence[AgentCall],
+    items: Sequence[AgentCall | Record],
     changed_elsewhere: Collection[Variable] = (),
 ) -> tuple[Word, str]:
     """Pass the items to the user's function, and return a verdict with its reason."""
@@ -82,7 +83,8 @@ def check(
         name = error.name if isinstance(error, NameError | AttributeError) else None
         if any(name == variable for _, variable in changed_elsewhere):
             return "unknown", (
-                f"the function cannot see `{name}`, which the hosts changed in their own processes"
+                f"the function cannot see `{name}`, which the hosts changed in their processes: "
+                "use `quorate.chaos.record`"
             )
         frame = traceback.extract_tb(error.__traceback__)[-1]
         text = f"{type(error).__name__}: {str(error) or frame.line:.{REASON_CHARS_MAX}}"
@@ -93,11 +95,14 @@ def check(
     if returned is not None and returned is not True:
         return "unknown", f"the function must assert or return a bool, not {returned!r:.80}"
     count = sum(item.is_examined for item in items)
+    noun, details = "call", "`result` or `error`"
+    if items and isinstance(items[0], Record):
+        noun, details = "record", "`fields`, `process` or `time`"
     if not count:
-        return "unknown", "nothing was examined: the function read no call's `result` or `error`"
+        return "unknown", f"nothing was examined: the function read no {noun}'s {details}"
     if assertions and returned is None and not assertions & executed:
         return "unknown", "nothing was examined: the function reached none of its assertions"
-    return "held", f"the function examined {count} of {len(items)} calls"
+    return "held", f"the function examined {count} of {len(items)} {noun}s"
 
 
 def _assertion_lines(function: Callable[[Any], object]) -> set[int]:

@@ -12,6 +12,7 @@ from math import inf
 from pathlib import Path
 from typing import ClassVar
 
+from quorate.chaos.experiment import records
 from quorate.chaos.experiment.model import Experiment, Operation
 from quorate.chaos.experiment.run import ExperimentRun, options_for
 from quorate.chaos.faults.partitions import Pair
@@ -38,7 +39,7 @@ from quorate.chaos.virtual.workload import WorkloadSubject
 from quorate.chaos.virtual.world import World
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Anomaly, Verdict
-from quorate.core.errors import QuorateError
+from quorate.core.errors import QuorateError, UsageError
 
 POLL_S = 0.01
 START_S = 60.0
@@ -87,6 +88,13 @@ class _Subject(WorkloadSubject):
             if one.incarnation and one.loop is loop
         )
         return next(lives, self._outside)
+
+    def origin(self) -> tuple[str, str, float]:
+        """Replace `records.origin`, because all hosts share this process."""
+        process, machines = self.process(), self.world.machines.values()
+        name = next((machine.id for machine in machines if machine.incarnation is process), "")
+        # The `finally` blocks of a killed process run when it is freed, and must leave no record.
+        return name and str(self._run.folder.path / records.FILE), name, self.world.now
 
     def begin(self) -> None:
         """Start the load, and execute the timeline in a process that no fault affects."""
@@ -290,7 +298,10 @@ class _VirtualRun(ExperimentRun):
             assert isinstance(subject, _Subject)
             subject.nemesis = simulation.nemesis
             try:
-                with StdlibPatches(self.options.seed, subject.process).applied():
+                with (
+                    StdlibPatches(self.options.seed, subject.process).applied(),
+                    changed([(records, "origin", subject.origin)]),
+                ):
                     report = simulation.run()
                 self._findings = tuple(report.findings) if report.verdict == "broken" else ()
             except KeyboardInterrupt as error:
@@ -343,8 +354,13 @@ def run_virtual(
         The result. Only the verdict `held` is a pass.
 
     Raises:
-        UsageError: There is no such bug, or an agent class cannot be loaded.
+        UsageError: There is no such bug, an agent class cannot be loaded, or the experiment has
+            commands.
     """
+    if experiment.programs:
+        raise UsageError(
+            "`command` and [clients] are real processes: omit --virtual, or use `on_start` instead"
+        )
     options = options_for(experiment, folder, plant, report=report, virtual=True)
     with _injected(plant):
         return _VirtualRun(experiment, options, echo).simulate()

@@ -34,7 +34,7 @@ def settings_for(experiment: Experiment) -> dict[str, Any]:
     }
 
 
-class _ExperimentWorker(worker.LabWorker):
+class ExperimentWorker(worker.LabWorker):
     """A worker that also runs the `on_start` hooks, and sends bursts."""
 
     _workload: MixWorkload
@@ -62,12 +62,16 @@ class _ExperimentWorker(worker.LabWorker):
         return {}
 
 
-async def main(settings: dict[str, Any]) -> int:
-    """Run the host until it is told to stop."""
+def workload_from(settings: dict[str, Any]) -> MixWorkload:
+    """Return the workload that `settings_for` has described."""
     operations = [Operation(**row) for row in settings["operations"]]
     folder = Path(settings["folder"])
-    workload = workload_for(operations, settings["peers"], settings["agents"], folder)
-    return await worker.main(settings, workload, _ExperimentWorker)
+    return workload_for(operations, settings["peers"], settings["agents"], folder)
+
+
+async def main(settings: dict[str, Any]) -> int:
+    """Run the host until it is told to stop."""
+    return await worker.main(settings, workload_from(settings), ExperimentWorker)
 
 
 if __name__ == "__main__":

@@ -71,6 +71,19 @@ def live_mutant(name: str) -> tuple[Mutant, LiveTest]:
     return LIVE_MUTANTS[name]
 
 
+def portable_mutant(name: str) -> Mutant:
+    """Return a bug that can be injected into real processes, whether or not a workload finds it.
+
+    Args:
+        name: The value of `--plant`.
+
+    Raises:
+        UsageError: There is no such bug.
+    """
+    named = (mutant for mutant in _PORTABLE if mutant.name == name and name not in LIVE_MUTANTS)
+    return next(named, None) or live_mutant(name)[0]
+
+
 def apply(name: str) -> None:
     """Inject a bug into this process permanently. Call it before any `Host` is built.
 
@@ -80,8 +93,7 @@ def apply(name: str) -> None:
     Raises:
         UsageError: There is no such bug for real processes.
     """
-    mutant, _ = live_mutant(name)
-    _permanent.enter_context(mutant.injected())
+    _permanent.enter_context(portable_mutant(name).injected())
 
 
 plant = apply

@@ -62,6 +62,7 @@ class Child:
     _process: asyncio.subprocess.Process
     _quoted_log: Path | None
     _on_event: Callable[[Event], None] | None
+    _signals_group: bool = False
 
     def __post_init__(self) -> None:
         self.pid = self._process.pid
@@ -84,6 +85,8 @@ class Child:
         quote_log: bool = True,
         kill_orphan: bool = True,
         checkout: Path | None = None,
+        env: Mapping[str, str] | None = None,
+        cwd: Path | None = None,
     ) -> Child:
         """Start a process without waiting until it is ready.
 
@@ -97,6 +100,9 @@ class Child:
             kill_orphan: Whether the kernel kills the process when the parent dies. Pass False for
                 a worker that must stop its own children when its input ends.
             checkout: Another source tree of quorate, in which the process runs.
+            env: Further environment variables.
+            cwd: The folder of a user's command. That may be a launcher, so its whole process group
+                gets each signal.
         """
         with log.open("ab") as errors:
             process = await asyncio.create_subprocess_exec(
@@ -105,12 +111,12 @@ class Child:
                 stdout=asyncio.subprocess.PIPE if protocol else errors,
                 stderr=errors,
                 limit=json_lines.LINE_BYTES_MAX,
-                env=child_environment(checkout),
-                cwd=checkout,
+                env={**child_environment(checkout), **(env or {})},
+                cwd=cwd or checkout,
                 start_new_session=True,
                 preexec_fn=die_with_parent if kill_orphan else None,
             )
-        return cls(name, process, log if quote_log else None, on_event)
+        return cls(name, process, log if quote_log else None, on_event, cwd is not None)
 
     @classmethod
     async def start(
@@ -234,7 +240,10 @@ class Child:
     def signal(self, number: int) -> None:
         """Send a signal to the process, unless it has exited."""
         with suppress(ProcessLookupError):
-            self._process.send_signal(number)
+            if self._signals_group and self.alive:
+                os.killpg(self.pid, number)
+            else:
+                self._process.send_signal(number)
 
     def pause(self) -> None:
         """Pause the process with SIGSTOP. Its sockets stay open."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import io
 import os
 import sys
 import time
@@ -22,13 +23,25 @@ Command = dict[str, Any]
 Handler = Callable[[Command], Awaitable[Any]]
 OnError = Callable[[Command, Exception], None]
 
+_pipes = {"commands": 0, "events": 1}
+"""The file descriptors that lead to the parent."""
+
+
+def take_standard_streams() -> None:
+    """Keep the parent's pipes for the protocol. From now on, the program prints to its log."""
+    _pipes.update(commands=os.dup(0), events=os.dup(1))
+    with open(os.devnull, "rb") as nothing:
+        os.dup2(nothing.fileno(), 0)
+    os.dup2(2, 1)
+    write(b"\n")  # ends a line that the program has begun
+
 
 def write(line: bytes) -> None:
     """Write a complete line to the parent, unbuffered, so that a kill cannot lose it."""
     view = memoryview(line)
     with suppress(BrokenPipeError):  # the parent is gone, and the end of input stops the worker
         while view:
-            view = view[os.write(1, view) :]
+            view = view[os.write(_pipes["events"], view) :]
 
 
 def emit(kind: str, **fields: Any) -> None:
@@ -62,7 +75,8 @@ async def serve(
     """
     reader = asyncio.StreamReader(limit=json_lines.LINE_BYTES_MAX)
     loop = asyncio.get_running_loop()
-    await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
+    pipe = io.FileIO(_pipes["commands"], closefd=False) if _pipes["commands"] else sys.stdin
+    await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), pipe)
     emit("ready", pid=os.getpid(), **ready)
     running: set[asyncio.Task[None]] = set()
     try:

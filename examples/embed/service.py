@@ -24,6 +24,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 import quorate
+from quorate import chaos
 
 log = logging.getLogger("shop")
 
@@ -52,6 +53,7 @@ async def refresh_reports(host: quorate.Host, token: int) -> None:
     log.info("%s refreshes the reports with token %d", host.id, token)
     while True:
         await save(host, "results/report", token)
+        chaos.record("reports", token=token)  # for failover.toml; otherwise it does nothing
         await asyncio.sleep(1)
 
 

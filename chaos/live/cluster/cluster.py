@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Literal, Self
 
+from quorate.chaos.experiment import records
 from quorate.chaos.live.cluster.links import Links, ProxyLinks
 from quorate.chaos.live.cluster.relay import RelayLinks
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
@@ -213,20 +214,30 @@ class LabCluster:
         self._incarnations[host] += 1
         self.inside.pop(host, None)
         self.paused.discard(host)
-        log = self.log_of(host)
-        process = self._processes[host] = await Child.spawn(
-            f"host {host!r}",
-            python_command(self.module, self._arguments(host)),
-            log=log,
-            on_event=partial(self._take, host),
-            quote_log=False,
-        )
+        process = self._processes[host] = await self._spawn(host)
         try:
-            await process.wait_ready(START_S)
+            if host in self.hosts:  # a user's client does not speak the protocol
+                await process.wait_ready(START_S)
         except ChildFailed as error:
             await process.kill()
-            raise LabError(f"host {host!r} did not start: {error}\n{_tail(log)}") from error
+            tail = log_tail(self.log_of(host))
+            raise LabError(f"host {host!r} did not start: {error}\n{tail}") from error
         self.on_change(host, "start")
+
+    async def _spawn(self, host: str) -> Child:
+        return await Child.spawn(
+            f"host {host!r}",
+            python_command(self.module, self._arguments(host)),
+            log=self.log_of(host),
+            on_event=partial(self._take, host),
+            quote_log=False,
+            env=self._environment(host),
+        )
+
+    def _environment(self, name: str) -> dict[str, str]:
+        """Return the variables that `chaos.record` needs."""
+        path = self.folder.absolute() / records.FILE
+        return {records.FILE_VARIABLE: str(path), records.PROCESS_VARIABLE: name}
 
     def _take(self, host: str, event: dict[str, Any]) -> None:
         if event.get("k") == "status":
@@ -280,7 +291,7 @@ class LabCluster:
         self.paused.discard(host)
 
     def _process(self, host: str) -> Child | None:
-        if host not in self.hosts:
+        if host not in self._starting:
             raise LabError(f"there is no host {host!r}")
         process = self._processes.get(host)
         return process if process is not None and process.alive else None
@@ -367,7 +378,8 @@ class LabCluster:
                 raise outcome
 
 
-def _tail(log: Path) -> str:
+def log_tail(log: Path) -> str:
+    """Return the last lines of a log, or nothing if it cannot be read."""
     try:
         text = log.read_text(encoding="utf-8", errors="replace")
     except OSError:

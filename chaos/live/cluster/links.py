@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
+from itertools import product
 from types import MappingProxyType
 from typing import Final, Literal
 
@@ -193,10 +194,18 @@ class ProxyLinks(Links):
 
     A condition that loses bytes is removed while the link is disabled, for two reasons. Changing
     toxics under a stalled reader hangs the server, and a stream with a gap must not continue.
+
+    Each of the `clients` has links to and from the `admins` address of every host. One connection
+    carries both, so it passes through two proxies, and the second affects only the replies.
     """
 
     def __init__(
-        self, server: ToxiproxyServer, addresses: Mapping[str, str], ports: Iterable[int]
+        self,
+        server: ToxiproxyServer,
+        addresses: Mapping[str, str],
+        ports: Iterable[int],
+        clients: Collection[str] = (),
+        admins: Mapping[str, str] = MappingProxyType({}),
     ) -> None:
         super().__init__(addresses)
         self._server = server
@@ -205,10 +214,21 @@ class ProxyLinks(Links):
             pair: Proxy(proxy_name(pair), f"127.0.0.1:{next(taken)}", addresses[pair[1]])
             for pair in self.pairs
         }
+        self._clients = clients
+        for client, host in product(clients, admins):
+            upstream = admins[host]
+            for pair in (host, client), (client, host):
+                self._proxies[pair] = Proxy(proxy_name(pair), f"127.0.0.1:{next(taken)}", upstream)
+                self._state[pair] = OPEN
+                upstream = self._proxies[pair].listen
 
     @property
     def dialled(self) -> Mapping[Pair, str]:
-        return {pair: proxy.listen for pair, proxy in self._proxies.items()}
+        return {
+            pair: proxy.listen
+            for pair, proxy in self._proxies.items()
+            if pair[1] not in self._clients
+        }
 
     async def open(self) -> None:
         """Create the proxies. Raises `ToxiproxyError`, for example if a port is taken."""
@@ -232,11 +252,13 @@ class ProxyLinks(Links):
         before, proxy = self._state[pair], self._proxies[pair]
         self._state[pair] = wanted
         toxics = wanted.toxics()
+        if pair[1] in self._clients and wanted.kind != "black_hole":
+            toxics = tuple(replace(toxic, stream="downstream") for toxic in toxics)
         self._server.remember(replace(proxy, enabled=wanted.kind != "refused", toxics=toxics))
         for attempt in range(TRIES_MAX):
             revivals = self._server.revivals
             try:
-                await self._change(proxy.name, before, wanted)
+                await self._change(proxy.name, before, wanted, toxics)
                 return
             except ToxiproxyHung:
                 if attempt == TRIES_MAX - 1:
@@ -249,7 +271,9 @@ class ProxyLinks(Links):
                 if error.status not in (404, 409) or self._server.revivals == revivals:
                     raise
 
-    async def _change(self, name: str, before: Condition, wanted: Condition) -> None:
+    async def _change(
+        self, name: str, before: Condition, wanted: Condition, toxics: Iterable[Toxic]
+    ) -> None:
         """Replace the toxics. Disable the link meanwhile if bytes are being lost anyway."""
         api = self._server.api
         cut = before.kind in BREAKING or wanted.kind in CUTTING
@@ -257,7 +281,7 @@ class ProxyLinks(Links):
             await api.update_proxy(name, enabled=False)
         for toxic in (await api.proxy(name)).toxics:
             await api.remove_toxic(name, toxic.name)
-        for toxic in wanted.toxics():
+        for toxic in toxics:
             await api.add_toxic(name, toxic)
         if cut and wanted.kind != "refused":
             await api.update_proxy(name, enabled=True)

@@ -72,7 +72,7 @@ class LabWorker:
     async def serve(self) -> None:
         """Execute commands until the parent sends `stop` or SIGTERM, or closes the pipe."""
         loop = asyncio.get_running_loop()
-        loop.add_signal_handler(signal.SIGTERM, self._on_terminate)
+        self._handle_signals()
         open_house(self._client("agent"))
         for cls in self._workload.agents:
             self._host.agents.register(cls)
@@ -83,6 +83,9 @@ class LabWorker:
         await self._halt(1.0 if self._host.state == "running" else 0.0)
         await asyncio.gather(*background, return_exceptions=True)
         self._resource.close()
+
+    def _handle_signals(self) -> None:
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self._on_terminate)
 
     def _on_terminate(self) -> None:
         self.hand_over = True

@@ -11,7 +11,7 @@ import asyncio
 import os
 import random
 import time
-from collections.abc import AsyncGenerator, Awaitable, Coroutine, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Mapping
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, ClassVar
@@ -80,6 +80,7 @@ class Run:
         make_settings(self._settings)
         self.host_settings: Mapping[str, Mapping[str, Any]] = {}
         """Overrides the settings for single hosts."""
+        self.make_cluster: Callable[..., LabCluster] = LabCluster
         self.final_s = FINAL_S
         self.secret = SECRET
         self.worker: dict[str, Any] = {"workload": options.workload, "seed": options.seed}
@@ -141,7 +142,7 @@ class Run:
         options = self.options
         await self.resource.start()
         try:
-            cluster = LabCluster(
+            cluster = self.make_cluster(
                 self.folder.path,
                 hosts=options.host_ids,
                 settings={**self._settings, "secret": self.secret},

@@ -1,0 +1,16 @@
+"""The client of `failover.toml`: records the token of each report that the cluster has accepted."""
+
+from __future__ import annotations
+
+import quorate
+from quorate import chaos
+
+
+async def main() -> None:
+    async with quorate.connect() as cluster:
+        async for change in cluster.kv.watch("results/report", from_revision=1):
+            chaos.record("saved-reports", token=change.value["token"])
+
+
+if __name__ == "__main__":
+    quorate.run(main())
