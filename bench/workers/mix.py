@@ -1,7 +1,7 @@
 """Benchmark commands that run a user's mix of reads and writes at one pair of levels.
 
-Each write adds 1 to its key, so that the sum of all keys shows how many updates were lost. The field
-`names` of a command has the prefix of the keys, their number and the level of the writes.
+Each write adds 1 to its key, so that the sum of all keys shows how many updates were lost. A
+command's `names` has the prefix of the keys, their number and the level of the writes.
 """
 
 from __future__ import annotations

@@ -71,7 +71,8 @@ def _attach_clients(admins: str, connects: Path) -> None:
     def connect(dialler: object, timeout_s: float, prefer_leader: bool = False) -> object:
         return link(dialler, timeout_s)
 
-    vars(client).update(Dialler=dial, ClusterLink=connect)
+    for name, function in ("Dialler", dial), ("ClusterLink", connect):
+        setattr(client, name, function)
 
 
 def _attach_host(settings: dict[str, Any]) -> None:

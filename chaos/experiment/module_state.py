@@ -41,7 +41,8 @@ def _contents(variable: Variable) -> str:
     try:
         if type(value).__module__ == module:
             return repr((value, getattr(value, "__dict__", None)))
-        return repr(value) if isinstance(value, Collection | int | float | None) else ""
+        is_data = issubclass(type(value), Collection | int | float | None)
+        return repr(value) if is_data else ""
     except Exception:  # the user's `__repr__` failed, or a thread is changing the value
         return "unreadable"
 

@@ -61,7 +61,7 @@ class ProgramCluster(LabCluster):
             settings = {"admins": ",".join(admins[first:] + admins[:first]), "plant": self._mutant}
         settings["connects"] = str(self._connects(host))
         paths = [str(STARTUP), program.env.get("PYTHONPATH"), child_environment()["PYTHONPATH"]]
-        env = {
+        env: dict[str, Any] = {
             **program.env,
             **self._environment(host),
             "PYTHONPATH": os.pathsep.join(filter(None, paths)),

@@ -9,7 +9,8 @@ from quorate import chaos
 async def main() -> None:
     async with quorate.connect() as cluster:
         async for change in cluster.kv.watch("results/report", from_revision=1):
-            chaos.record("saved-reports", token=change.value["token"])
+            if change.value is not None:
+                chaos.record("saved-reports", token=change.value["token"])
 
 
 if __name__ == "__main__":
