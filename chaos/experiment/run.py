@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, ClassVar, cast
 
 from quorate.chaos.experiment.expectations import SKIPPED, evaluate, never_acknowledged
 from quorate.chaos.experiment.model import Experiment
+from quorate.chaos.experiment.module_state import Variable
+from quorate.chaos.experiment.records import read_records
 from quorate.chaos.experiment.timeline_runner import Send, Stage, Timeline
 from quorate.chaos.experiment.workload import MixWorkload, workload_for
 from quorate.chaos.live.runner import verdicts
@@ -89,20 +92,37 @@ class ExperimentRun(Run):
         keys += sum(action.count for action in experiment.timeline)
         self.final_s += keys / FINAL_KEYS_PER_S
         self._timeline: Timeline | None = None
+        self._changed_elsewhere: set[Variable] = set()
 
     def _label(self) -> tuple[str, str]:
         return self.experiment.name[:NAME_CHARS_MAX], "virtual" if self.virtual else "live"
 
     def begin(self, stage: Stage, send: Send) -> Timeline:
         """Create the timeline, whose 0 s is now. Call this just before the load starts."""
-        self._timeline = timeline = Timeline(stage, self.options.host_ids, self._on_fault, send)
+        hosts, clients = self.options.host_ids, self.experiment.clients
+        timeline = Timeline(stage, hosts, self._on_fault, send, clients, self._holder)
+        self._timeline = timeline
         first_s = min((one.at_s for one in self.experiment.timeline), default=0.0)
         self._calm = (timeline.began_s, timeline.began_s + (first_s or self.experiment.duration_s))
         return timeline
 
+    def _holder(self, name: str) -> str:
+        """Return the process that has recorded the highest token under a name, if any."""
+        holders: dict[int, str] = {}
+        with suppress(ValueError):  # the expectations report damaged records
+            for record in read_records(self.folder.path, 0.0):
+                if record.name == name and type(token := record.fields.get("token")) is int:
+                    holders[token] = record.process
+        return holders[max(holders)] if holders else ""
+
     def is_unready(self, host: str) -> bool:
         """Return whether a host's clients must still wait for its rolling restart."""
         return self._timeline is not None and host in self._timeline.unready
+
+    def _on_event(self, host: str, event: dict[str, Any]) -> None:
+        if event.get("k") == "changed":
+            self._changed_elsewhere.update(map(tuple, event["variables"]))
+        super()._on_event(host, event)
 
     def _facts(self) -> dict[str, Any]:
         facts = super()._facts() | {
@@ -124,11 +144,13 @@ class ExperimentRun(Run):
         answered = {op.f for op in verdicts.acknowledged(history)}
         if self._timeline is not None and self.failure is None:
             against += never_acknowledged(self.experiment, calls_of(history, 0.0))
-        elif not answered - {"final", "conflicts"}:
+        elif self.experiment.operations and not answered - {"final", "conflicts"}:
             against.append("no operation was acknowledged")
         expected = self._expected(history, evaluated)
-        if not (evaluated or expected or self._doubts):
-            self._doubts.append("nothing was checked: add an expectation about the calls")
+        if verdicts.NO_VERDICT in evaluated:  # the mix has no operation on a store
+            evaluated = [verdict for verdict in evaluated if verdict != verdicts.NO_VERDICT]
+            if not (expected or self._doubts):
+                self._doubts.append("nothing was checked: add an expectation")
         # An expectation says nothing about faults that did not happen as written.
         words = [] if against else [one["verdict"] for one in expected]
         counted = [Verdict(cast(Word, word), "", 0) for word in words if word != SKIPPED]
@@ -148,4 +170,6 @@ class ExperimentRun(Run):
         zero_s = timeline.began_s
         calls, faults = calls_of(history, zero_s), faults_of(self.faults, zero_s)
         record = RunData(self.folder.path.name, self._facts(), calls, faults, history, zero_s)
-        return evaluate(self.experiment, record, evaluated)
+        return evaluate(
+            self.experiment, record, evaluated, self._changed_elsewhere, self.folder.path
+        )
