@@ -28,7 +28,7 @@ def test_hosts_that_a_cluster_refuses_never_bootstrap(injected, monkeypatch):
             await asyncio.sleep(5)
             assert bool(extra.members.list()) == injected
             if not injected:
-                with pytest.raises(Timeout, match="not a member.*--join ADDRESS"):
+                with pytest.raises(Timeout, match=r"not a member.*--join ADDRESS"):
                     await extra.ready(1)
 
     run(scenario())
