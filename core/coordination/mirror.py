@@ -228,6 +228,9 @@ class Followed(Mapping[str, V]):
         Args:
             timeout: Seconds to wait. By default there is no limit.
 
+        Returns:
+            An awaitable that ends at the change.
+
         Raises:
             Timeout: Nothing changed in time.
             Stopped: The mapping, its host or its client was closed.
