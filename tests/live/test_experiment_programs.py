@@ -41,6 +41,27 @@ async def main():
 
 quorate.run(main())
 """
+SHARDED = """
+import time, quorate, quorate.sync
+from quorate import chaos
+
+def work(shard, token, stop):
+    before = now = time.monotonic()
+    while now - before < 4:  # until the process has been paused
+        if stop.is_set() and time.monotonic() - now < 4:
+            return
+        chaos.record("orders", shard=shard, token=token)
+        time.sleep(0.05)
+        before, now = now, time.monotonic()
+    try:
+        host.kv.put("late", token)
+        chaos.record("late", outcome="accepted")
+    except quorate.LockLost:
+        chaos.record("late", outcome="refused")
+
+with quorate.sync.Host("own", data="own-data") as host:
+    host.shards("orders", 6, work, ttl=2)
+"""
 
 
 def test_faults_reach_a_host_and_a_client_behind_launchers(tmp_path: Path) -> None:
@@ -78,6 +99,23 @@ def test_faults_reach_a_host_and_a_client_behind_launchers(tmp_path: Path) -> No
     assert [record.process for record in records if record.name == "started"] == ["a", "a"]
     assert "serves as a" in (folder / "hosts/a.log").read_text()
     assert not (tmp_path / "own-data").exists()
+
+
+def test_the_shards_of_a_paused_host_move_and_its_late_writes_are_refused(tmp_path: Path) -> None:
+    (tmp_path / "sharded.py").write_text(SHARDED)
+    file = write(
+        tmp_path,
+        "",
+        command=["python", "sharded.py"],
+        hosts=3,
+        duration="12 s",
+        timeline=["at 2 s pause the holder of orders for 8 s"],
+        expect=["all 6 shards of orders are owned within 7.5 s"],
+    )
+    done = run(file)
+    assert done.returncode == 0, done.stdout + done.stderr
+    records = read_records(tmp_path / "runs/latest", 0.0)
+    assert {record.fields["outcome"] for record in records if record.name == "late"} == {"refused"}
 
 
 def test_a_client_that_crashes_prevents_a_pass(tmp_path: Path) -> None:
