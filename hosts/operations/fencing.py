@@ -30,7 +30,14 @@ class Fenced(Struct, kw_only=True):
     token: Annotated[Positive | None, "The fencing token of the lock or election", QUERY] = None
 
 
-async def fence_of(call: Call, request: Fenced) -> AbstractContextManager[object]:
+def is_strong(consistency: str | None, wait_for: int | None, durable: bool | None) -> bool:
+    """Return whether a write of a store or a topic with these options is strong."""
+    return consistency in (None, "strong") and wait_for is None and durable is not False
+
+
+async def fence_of(
+    call: Call, request: Fenced, *, is_strong: bool = True
+) -> AbstractContextManager[object]:
     """Return a context in which writes raise `LockLost` unless the request's token is current."""
     if request.lock is None and request.election is None and request.token is None:
         return nullcontext()
@@ -42,6 +49,8 @@ async def fence_of(call: Call, request: Fenced) -> AbstractContextManager[object
 
     if request.token is None or (request.lock is None) == (request.election is None):
         raise UsageError("a fenced write needs a token, and either a lock or an election")
+    if not is_strong:
+        raise UsageError("only a strong write can have a token, because the cluster checks it")
     kind, query = ("election", Machine.election) if request.lock is None else ("lock", Machine.lock)
     name, group = request.lock or request.election or "", call.host.runtime.group
     argument_checks.name(name)

@@ -15,6 +15,7 @@ from msgspec.structs import asdict
 
 from quorate.core.errors import NotFound, Overloaded, Refused
 from quorate.hosts.operations.call import Call
+from quorate.hosts.operations.fencing import FENCE_ARGUMENTS, Fenced, fence_of
 from quorate.hosts.operations.fields import (
     LIST_ITEMS_MAX,
     NULLABLE,
@@ -53,8 +54,11 @@ Status = Literal["waiting", "running", "done", "failed"]
 Count = Annotated[int, Meta(ge=1)]
 
 
+QueueName = Annotated[str, "The queue's name"]
+
+
 class OneQueue(Struct):
-    name: Annotated[str, "The queue's name"]
+    name: QueueName
 
 
 class OneJob(OneQueue):
@@ -401,7 +405,8 @@ Key = Annotated[str | None, "Groups jobs, which take turns by key and share its 
 Expires = Annotated[Seconds | None, "Seconds within which a worker must start the job"]
 
 
-class PutJob(OneQueue):
+class PutJob(Fenced):
+    name: QueueName
     value: Annotated[Value, "The input for the job's handler"] = None
     priority: Priority = "normal"
     delay: Delay = None
@@ -409,7 +414,8 @@ class PutJob(OneQueue):
     expires: Expires = None
 
 
-class PutJobs(OneQueue):
+class PutJobs(Fenced):
+    name: QueueName
     values: Annotated[list[Value], "The inputs for the handlers, one for each job"]
     priority: Priority = "normal"
     delay: Delay = None
@@ -426,6 +432,7 @@ _PUT_OPTIONS = (
     Argument("--delay", metavar="SECONDS"),
     "--key",
     Argument("--expires", metavar="SECONDS"),
+    *FENCE_ARGUMENTS,
     "--request-id",
 )
 
@@ -465,7 +472,8 @@ async def put(call: Call, request: PutJob) -> PutResult:
     The `Idempotency-Key` becomes the job ID. If that job exists and is no longer waiting, the
     response has it as `existing`.
     """
-    job = await call.host.queue(request.name).put(request.value, **_put_options(call, request))
+    with await fence_of(call, request):
+        job = await call.host.queue(request.name).put(request.value, **_put_options(call, request))
     return PutResult(job.id, *_existing([job], [request.value]))
 
 
@@ -495,7 +503,8 @@ async def put_many(call: Call, request: PutJobs) -> Ids:
     request with the same key to add the remaining jobs. `existing` is as for a single job.
     """
     queue = call.host.queue(request.name)
-    jobs = await queue.put_many(request.values, **_put_options(call, request))
+    with await fence_of(call, request):
+        jobs = await queue.put_many(request.values, **_put_options(call, request))
     return Ids([job.id for job in jobs], _existing(jobs, request.values) or UNSET)
 
 

@@ -6,6 +6,7 @@ session by sending the session token of a response with its next request.
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager
 from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
@@ -13,6 +14,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from quorate.core.errors import NotCommitted, NotFound, UsageError
 from quorate.hosts.operations.call import Call
+from quorate.hosts.operations.fencing import FENCE_ARGUMENTS, Fenced, fence_of, is_strong
 from quorate.hosts.operations.fields import (
     BODY,
     LIST_ITEMS_MAX,
@@ -54,12 +56,16 @@ Token = Annotated[
 SESSION_OPTION = Argument("--session", metavar="TOKEN")
 
 
+StoreName = Annotated[str, "The store's name"]
+Key = Annotated[str, "The key, which may contain slashes"]
+
+
 class OneStore(Struct):
-    store: Annotated[str, "The store's name"]
+    store: StoreName
 
 
 class OneKey(OneStore):
-    key: Annotated[str, "The key, which may contain slashes"]
+    key: Key
 
 
 class Version(Struct):
@@ -98,7 +104,9 @@ def _existing(host: Host, name: str, consistency: str | None = None) -> handles.
     return stores.request_handler.store(name, consistency=consistency)
 
 
-def _store(call: Call, request: OneStore, consistency: str | None = None) -> handles.Store:
+def _store(
+    call: Call, request: OneStore | WriteKey, consistency: str | None = None
+) -> handles.Store:
     """Return an existing store, refusing quorate's internal ones."""
     from quorate.consistency.store.system_stores import refuse_internal_store
 
@@ -342,7 +350,9 @@ async def get(call: Call, request: GetKey) -> dict[str, Any]:
     return body
 
 
-class WriteKey(OneKey, kw_only=True):
+class WriteKey(Fenced):
+    store: StoreName
+    key: Key
     consistency: Annotated[
         Consistency | None,
         "Defaults to strong, or to eventual with wait_for or durable=false",
@@ -355,7 +365,7 @@ class WriteKey(OneKey, kw_only=True):
     session: Token = None
 
 
-class PutKey(WriteKey):
+class PutKey(WriteKey, kw_only=True):
     value: Annotated[Value, "JSON, or - to read it from standard input", BODY]
     version: Annotated[
         Count | None, "Write strongly, and only if the key has this version", QUERY
@@ -411,9 +421,15 @@ WRITE_OPTIONS = (
         const=False,
         help="return before the write is on disk",
     ),
+    *FENCE_ARGUMENTS,
     "--request-id",
     SESSION_OPTION,
 )
+
+
+async def _fence(call: Call, request: WriteKey) -> AbstractContextManager[object]:
+    strong = is_strong(request.consistency, request.wait_for, request.durable)
+    return await fence_of(call, request, is_strong=strong)
 
 
 @Operation(
@@ -440,16 +456,17 @@ async def put(call: Call, request: PutKey) -> dict[str, Any]:
     created the store with `host.store(name)`.
     """
     store, options = _store(call, request), await _options(call, request)
-    if request.version is None:
-        return _receipt(await store.put(request.key, request.value, **options))
-    if request.consistency not in (None, "strong"):
-        raise UsageError("version= is for strong writes")
-    session = options.get("session")
-    return _receipt(
-        await store.cas(
-            request.key, request.value, version=request.version, session=session, **call.change
+    with await _fence(call, request):
+        if request.version is None:
+            return _receipt(await store.put(request.key, request.value, **options))
+        if request.consistency not in (None, "strong"):
+            raise UsageError("version= is for strong writes")
+        session, key = options.get("session"), request.key
+        return _receipt(
+            await store.cas(
+                key, request.value, version=request.version, session=session, **call.change
+            )
         )
-    )
 
 
 @Operation(
@@ -467,7 +484,8 @@ async def delete(call: Call, request: WriteKey) -> dict[str, Any]:
     A CRDT is reset. Deleting a missing key succeeds.
     """
     store, options = _store(call, request), await _options(call, request)
-    receipt = await store.delete(request.key, **options)
+    with await _fence(call, request):
+        receipt = await store.delete(request.key, **options)
     return {**_receipt(receipt), "deleted": bool(receipt)}
 
 

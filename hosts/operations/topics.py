@@ -15,6 +15,7 @@ from msgspec.structs import asdict
 
 from quorate.core.errors import LeaseExpired, Unreadable
 from quorate.hosts.operations.call import Call
+from quorate.hosts.operations.fencing import FENCE_ARGUMENTS, Fenced, fence_of, is_strong
 from quorate.hosts.operations.fields import (
     LIST_ITEMS_MAX,
     NULLABLE,
@@ -57,8 +58,11 @@ CLIENT_CALLS = (
 )
 
 
+TopicName = Annotated[str, "The topic's name"]
+
+
 class OneTopic(Struct):
-    name: Annotated[str, "The topic's name"]
+    name: TopicName
 
 
 # --- Topics and their retention -------------------------------------------------------------------
@@ -176,7 +180,8 @@ async def set_retention(call: Call, request: Keep) -> Object:
 # --- Publishing and watching ----------------------------------------------------------------------
 
 
-class Publish(OneTopic):
+class Publish(Fenced):
+    name: TopicName
     subject: Annotated[Word, "The subject that watches match against"]
     value: Value = None
     consistency: Annotated[
@@ -206,6 +211,7 @@ class Published(Struct):
         "name subject",
         "value?",
         "--consistency --wait-for --request-id",
+        *FENCE_ARGUMENTS,
         show=lambda body, _: f"{body['achieved']}, at {', '.join(body['replicas'])}",
     ),
     needs_majority=False,
@@ -219,9 +225,11 @@ async def publish(call: Call, request: Publish) -> Published:
     how: Any = {"consistency": request.consistency, "durable": request.durable}
     if request.wait_for is not None:
         how["wait_for"] = request.wait_for
-    receipt = await call.host.topic(request.name).publish(
-        request.subject, request.value, **call.change, **how
-    )
+    strong = is_strong(request.consistency, request.wait_for, request.durable)
+    with await fence_of(call, request, is_strong=strong):
+        receipt = await call.host.topic(request.name).publish(
+            request.subject, request.value, **call.change, **how
+        )
     return Published(*(getattr(receipt, name) for name in Published.__struct_fields__))
 
 

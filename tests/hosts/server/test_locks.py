@@ -130,6 +130,17 @@ async def test_an_election_is_observed_and_fences_its_leader(host, http, url, /)
     assert (await ask(f"PUT kv/k?election=e&token={token}", 1))[0] == 409
 
 
+def other_writes(fence):
+    return (
+        (f"PUT stores/s/keys/k?{fence}", 1),
+        (f"PUT stores/s/keys/new?version=0&{fence}", 1),
+        (f"DELETE stores/s/keys/k?{fence}", None),
+        (f"POST queues/q/jobs?{fence}", {"value": 1}),
+        (f"POST queues/q/jobs:batch?{fence}", {"values": [1, 2]}),
+        (f"POST topics/t/messages?{fence}", {"subject": "s"}),
+    )
+
+
 async def late_writes_are_refused(host, http, url):
     ask, lease = await with_lease(http, url)
     fence = f"lock=l&token={(await ask('POST locks/l', {'lease': lease}))[1]['token']}"
@@ -140,7 +151,15 @@ async def late_writes_are_refused(host, http, url):
         (f"PUT kv/k?version=1&{fence}", 2),
         (f"DELETE kv/k?{fence}", None),
         (f"POST kv:txn?{fence}", {"then": [{"op": "delete", "key": "k"}]}),
+        *(others := other_writes(fence)),
     )
+    store = host.store("s")
+    await store.put("k", 0)
+    assert [(await ask(*write))[0] for write in others] == [200, 200, 200, 202, 202, 200]
+    for weaker in ("consistency=eventual", "wait_for=1", "durable=false"):
+        for write in others[0], others[2], others[-1]:
+            assert (await ask(f"{write[0]}&{weaker}", write[1]))[0] == 400
+    await store.put("k", 0)
     # After a revocation the token still matches, so only the state machine can refuse.
     for end in (f"DELETE leases/{lease}", f"DELETE locks/l?lease={lease}"):
         await ask(end)
@@ -148,7 +167,7 @@ async def late_writes_are_refused(host, http, url):
             status, refusal = await ask(*write)
             assert (status, refusal.get("title")) == (409, "Lock lost")
         assert await ask(f"PUT kv/k?{fence}", 1, "once") == first
-    assert await host.kv.get("k") == 1
+    assert (await host.kv.get("k"), await store.get("k")) == (1, 0)
 
 
 def test_late_writes_are_refused():
