@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from statistics import geometric_mean
 
-from quorate.bench.report.blocks import Block, Prose, Row, Table
+from quorate.bench.report.blocks import Block, Column, Prose, Row, Table
 from quorate.bench.report.columns import label, number, small, whole
 from quorate.bench.report.figures import cells
 from quorate.bench.report.lookup import OURS, matching, metric
@@ -67,9 +67,10 @@ def operations_blocks(rows: list[Row]) -> Iterator[Block]:
     )
 
 
-def clients_blocks(rows: list[Row]) -> Iterator[Block]:
+def clients_blocks(rows: list[Row], *, with_bare: bool = True) -> Iterator[Block]:
     """Yield the calls from another process, with etcd's if it was measured."""
     no_ratio = {"value": math.nan}
+    bare: Column = ("Bare cluster", lambda row: cells(row.get("bare_ratio", no_ratio))[0])
     yield Table.of(
         rows,
         label("Call", "{via}: {call}"),
@@ -79,7 +80,7 @@ def clients_blocks(rows: list[Row]) -> Iterator[Block]:
         ("etcd's client", lambda row: row.get("etcd_via", "-")),
         ("Ratio", lambda row: cells(row.get("ratio", no_ratio))[0]),
         ("Quartiles", lambda row: cells(row.get("ratio", no_ratio))[1]),
-        ("Bare cluster", lambda row: cells(row.get("bare_ratio", no_ratio))[0]),
+        *([bare] if with_bare else []),
     )
     ratios = [metric(row, "ratio.value") for row in rows]
     if ratios and all(ratio > 0 for ratio in ratios):
@@ -91,15 +92,20 @@ def _cluster(row: Row) -> str:
     return f"{hosts - learners} voters, {learners} learners" if learners else f"{hosts} hosts"
 
 
-def scaling_tables(rows: list[Row]) -> Iterator[Block]:
-    """Yield the CPU time and the bytes per operation, with a column for each cluster."""
+def scaling_tables(
+    rows: list[Row],
+    cpu_roles: Sequence[str] = tuple(ROLES),
+    bytes_roles: Sequence[str] = tuple(ROLES),
+) -> Iterator[Block]:
+    """Yield the CPU time and the bytes per operation of these roles, with a column per cluster."""
     clusters = list(dict.fromkeys(map(_cluster, rows)))
-    for corner, field in (("CPU time (us)", "cpu_us"), ("Bytes sent", "bytes")):
+    tables = (("CPU time (us)", "cpu_us", cpu_roles), ("Bytes sent", "bytes", bytes_roles))
+    for corner, field, roles in tables:
         lines: list[list[str]] = []
         for operation in dict.fromkeys(row["operation"] for row in rows):
             each = {_cluster(row): row for row in matching(rows, operation=operation)}
-            for role, title in ROLES.items():
+            for role in roles:
                 figures = (metric(each.get(cluster), f"{role}_{field}") for cluster in clusters)
                 shown = (number(value, 1 if value < 100 else 0) for value in figures)
-                lines.append([f"{operation}: {title}", *shown])
+                lines.append([f"{operation}: {ROLES[role]}", *shown])
         yield Table([f"{corner} per operation", *clusters], lines)

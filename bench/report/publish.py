@@ -10,6 +10,7 @@ import re
 import sys
 import textwrap
 from collections.abc import Callable, Iterable
+from functools import partial
 from itertools import groupby
 from pathlib import Path
 from typing import Any
@@ -37,6 +38,12 @@ BENCHMARKS = (
     *("tradeoffs", "failover", "agents_failover", "overload"),
 )
 """The benchmarks that the result file must contain."""
+PEER_RATIOS = (
+    *("write_vs_etcd", "writes_vs_etcd", "job_vs_redis", "jobs_vs_redis", "jobs_vs_waitaof"),
+    *("publishes_vs_redis", "step_vs_postgres", "steps_vs_postgres"),
+    *("task_vs_redis", "tasks_vs_redis"),
+)
+"""The figures that the manual shows. `quorate bench report` shows all."""
 LINE_CHARACTERS = 100
 BUSY = "The machine was busy with other work."
 VERSIONS = {
@@ -111,6 +118,15 @@ def _tradeoffs(run: Run) -> list[Block]:
     return [tradeoffs.table(found), _paragraph(text)]
 
 
+def _peer_ratios(run: Run) -> list[Block]:
+    return [figures_table({key: run["results"]["figures"][key] for key in PEER_RATIOS})]
+
+
+def _scaling(run: Run) -> Iterable[Block]:
+    rows = run["results"]["scaling"]
+    return scaling_tables(rows, cpu_roles=("leader", "total"), bytes_roles=("leader",))
+
+
 def _of(name: str, blocks: Callable[[Any], Iterable[Block]]) -> Callable[[Run], Iterable[Block]]:
     return lambda run: blocks(run["results"][name])
 
@@ -121,14 +137,14 @@ PARTS: dict[str, dict[str, Callable[[Run], Iterable[Block]]]] = {
         "SETUP": _setup,
         "REALISTIC": _of("realistic", realistic_blocks),
         "OPERATIONS": _of("headline", operations_blocks),
-        "CLIENTS": _of("client_calls", clients_blocks),
-        "FIGURES": _of("figures", lambda figures: [figures_table(figures)]),
+        "CLIENTS": _of("client_calls", partial(clients_blocks, with_bare=False)),
+        "FIGURES": _peer_ratios,
         "LANGGRAPH": _of("langgraph", adapter_tables.langgraph_blocks),
         "CELERY": _of("celery", adapter_tables.celery_blocks),
         "RECOVERY": _recovery,
         "OVERLOAD": _of("overload", overload_blocks),
     },
-    "docs/reference/scaling.md": {"SCALING": _of("scaling", scaling_tables)},
+    "docs/reference/scaling.md": {"SCALING": _scaling},
     "docs/guide/consistency-levels.md": {"TRADEOFFS": _tradeoffs},
 }
 """The generated parts of each page, by the name in their marks."""
