@@ -177,7 +177,6 @@ nav:
           - Stores: internals/stores.md
           - Agents and runs: internals/agents.md
           - Queues and topics: internals/queues.md
-          - Tracing: internals/tracing.md
       - Verification:
           - Chaos tests: internals/chaos-tests.md
           - Simulation: internals/simulation.md
