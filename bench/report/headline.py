@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from statistics import geometric_mean
 
 from quorate.bench.report.blocks import Block, Column, Prose, Row, Table
@@ -67,12 +67,17 @@ def operations_blocks(rows: list[Row]) -> Iterator[Block]:
     )
 
 
-def clients_blocks(rows: list[Row], *, with_bare: bool = True) -> Iterator[Block]:
-    """Yield the calls from another process, with etcd's if it was measured."""
+def clients_blocks(
+    rows: list[Row], *, with_bare: bool = True, omitted: Container[tuple[str, str, int]] = ()
+) -> Iterator[Block]:
+    """Yield the calls from another process, with etcd's if it was measured.
+
+    The `omitted` calls, by transport, name and number of callers, still count in the mean.
+    """
     no_ratio = {"value": math.nan}
     bare: Column = ("Bare cluster", lambda row: cells(row.get("bare_ratio", no_ratio))[0])
     yield Table.of(
-        rows,
+        [row for row in rows if (row["via"], row["call"], row["in_flight"]) not in omitted],
         label("Call", "{via}: {call}"),
         whole("Callers", "in_flight"),
         ("quorate", lambda row: rate(row[OURS])),
@@ -84,7 +89,8 @@ def clients_blocks(rows: list[Row], *, with_bare: bool = True) -> Iterator[Block
     )
     ratios = [metric(row, "ratio.value") for row in rows]
     if ratios and all(ratio > 0 for ratio in ratios):
-        yield Prose([f"The geometric mean of the ratios is {small(geometric_mean(ratios))}."])
+        mean = small(geometric_mean(ratios))
+        yield Prose([f"The geometric mean of all {len(ratios)} measured ratios is {mean}."])
 
 
 def _cluster(row: Row) -> str:

@@ -23,20 +23,8 @@ BEGIN, END = (
 )
 POLICIES = ("continue", "degraded", "pause")
 QUICK_S = 3.0
-
-ACKNOWLEDGED = {
-    "strong": "on the disks of a majority, and applied",
-    "session": "on this host's disk, after the session's earlier writes and reads",
-    "eventual": "on this host's disk",
-    "crdt": "on this host's disk; merged everywhere",
-}
-PROMISES = {
-    "latest": "all strong updates acknowledged before it began, or a newer weaker one",
-    "linearizable": "all strong updates acknowledged before it began, and nothing else",
-    "session": "what the session wrote and saw, or newer",
-    "bounded": "all updates that reachable hosts acknowledged, up to the bound",
-    "local": "this host's newest value, strong or not",
-}
+UPDATE_LEVELS = ("strong", "session", "eventual", "crdt")
+READ_LEVELS = ("latest", "linearizable", "session", "bounded", "local")
 
 
 async def outcome(work: Awaitable[Any]) -> str:
@@ -70,20 +58,20 @@ def read(host: Host, level: Any, policy: Any) -> Awaitable[Entry]:
 
 
 async def table(lone: Host, rest: list[Host]) -> str:
-    updates = [["Update", "Acknowledged when it is", "With a majority"]]
-    reads = [["Read", "Sees", "With a majority"]]
+    updates = [["Update", "With a majority"]]
+    reads = [["Read", "With a majority"]]
     updates[0] += [f"Cut off, `{policy}`" for policy in POLICIES]
     reads[0] += [f"Cut off, `{policy}`" for policy in POLICIES]
-    for level, text in ACKNOWLEDGED.items():
-        updates.append([f"`{level}`", text, await outcome(update(lone, level, "continue"))])
-    for level, text in PROMISES.items():
+    for level in UPDATE_LEVELS:
+        updates.append([f"`{level}`", await outcome(update(lone, level, "continue"))])
+    for level in READ_LEVELS:
         shown = "bounded(ms=, versions=)" if level == "bounded" else level
-        reads.append([f"`{shown}`", text, await outcome(read(lone, level, "continue"))])
+        reads.append([f"`{shown}`", await outcome(read(lone, level, "continue"))])
     cut(lone, rest)
     await until(lone, lone.runtime.stores.cut_off)
-    for row, level in zip(updates[1:], ACKNOWLEDGED, strict=True):
+    for row, level in zip(updates[1:], UPDATE_LEVELS, strict=True):
         row += [await outcome(update(lone, level, policy)) for policy in POLICIES]
-    for row, level in zip(reads[1:], PROMISES, strict=True):
+    for row, level in zip(reads[1:], READ_LEVELS, strict=True):
         row += [await outcome(read(lone, level, policy)) for policy in POLICIES]
     heal(lone, rest)
     return lines(updates) + "\n" + lines(reads)
