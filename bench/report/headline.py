@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from statistics import geometric_mean
 
-from quorate.bench.report.blocks import Block, Column, Prose, Row, Table
+from quorate.bench.report.blocks import Block, Prose, Row, Table
 from quorate.bench.report.columns import label, number, small, whole
 from quorate.bench.report.figures import cells
 from quorate.bench.report.lookup import OURS, matching, metric
@@ -67,17 +67,11 @@ def operations_blocks(rows: list[Row]) -> Iterator[Block]:
     )
 
 
-def clients_blocks(
-    rows: list[Row], *, with_bare: bool = True, omitted: Container[tuple[str, str, int]] = ()
-) -> Iterator[Block]:
-    """Yield the calls from another process, with etcd's if it was measured.
-
-    The `omitted` calls, by transport, name and number of callers, still count in the mean.
-    """
+def clients_blocks(rows: list[Row]) -> Iterator[Block]:
+    """Yield the calls from another process, with etcd's if it was measured."""
     no_ratio = {"value": math.nan}
-    bare: Column = ("Bare cluster", lambda row: cells(row.get("bare_ratio", no_ratio))[0])
     yield Table.of(
-        [row for row in rows if (row["via"], row["call"], row["in_flight"]) not in omitted],
+        rows,
         label("Call", "{via}: {call}"),
         whole("Callers", "in_flight"),
         ("quorate", lambda row: rate(row[OURS])),
@@ -85,12 +79,11 @@ def clients_blocks(
         ("etcd's client", lambda row: row.get("etcd_via", "-")),
         ("Ratio", lambda row: cells(row.get("ratio", no_ratio))[0]),
         ("Quartiles", lambda row: cells(row.get("ratio", no_ratio))[1]),
-        *([bare] if with_bare else []),
+        ("Bare cluster", lambda row: cells(row.get("bare_ratio", no_ratio))[0]),
     )
     ratios = [metric(row, "ratio.value") for row in rows]
     if ratios and all(ratio > 0 for ratio in ratios):
-        mean = small(geometric_mean(ratios))
-        yield Prose([f"The geometric mean of all {len(ratios)} measured ratios is {mean}."])
+        yield Prose([f"The geometric mean of the ratios is {small(geometric_mean(ratios))}."])
 
 
 def _cluster(row: Row) -> str:

@@ -42,15 +42,6 @@ PEER_RATIOS = (
     "publishes_vs_redis",
 )
 """The figures that the manual shows. `quorate bench report` shows all."""
-OMITTED_CALLS = {
-    ("Client", "put of a 10 KB document", 16),
-    ("Client", "get of a 10 KB document", 1),
-    ("Client", "lease, granted and revoked", 1),
-    ("Client", "lock, taken and released", 16),
-    ("HTTP", "get", 64),
-    ("HTTP", "range of 1,000 keys", 1),
-}
-"""The rows of `client_calls` that the manual omits. Keep those in which etcd is faster."""
 LINE_CHARACTERS = 100
 BUSY = "The machine was busy with other work."
 VERSIONS = {
@@ -125,11 +116,6 @@ def _tradeoffs(run: Run) -> list[Block]:
     return [tradeoffs.table(found), _paragraph(text)]
 
 
-def _clients(run: Run) -> Iterable[Block]:
-    rows = run["results"]["client_calls"]
-    return clients_blocks(rows, with_bare=False, omitted=OMITTED_CALLS)
-
-
 def _peer_ratios(run: Run) -> list[Block]:
     return [figures_table({key: run["results"]["figures"][key] for key in PEER_RATIOS})]
 
@@ -149,7 +135,7 @@ PARTS: dict[str, dict[str, Callable[[Run], Iterable[Block]]]] = {
         "SETUP": _setup,
         "REALISTIC": _of("realistic", realistic_blocks),
         "OPERATIONS": _of("headline", operations_blocks),
-        "CLIENTS": _clients,
+        "CLIENTS": _of("client_calls", clients_blocks),
         "FIGURES": _peer_ratios,
         "LANGGRAPH": _of("langgraph", adapter_tables.langgraph_blocks),
         "CELERY": _of("celery", adapter_tables.celery_blocks),
