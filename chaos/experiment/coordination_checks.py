@@ -148,4 +148,5 @@ def _arrivals(
                 )
     if not delays:
         return "unknown", "no value was recorded as `sent`, and then as `seen`"
-    return "held", f"the slowest of {many(len(delays), 'arrival')} took {seconds(max(delays))}"
+    slowest = f"the slowest of {many(len(delays), 'arrival')} took {seconds(max(delays))}"
+    return "held", f"{slowest}; only {', '.join(sorted(arrivals))} recorded `seen`"

@@ -17,7 +17,7 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.wait_queue import proclaimed
 from quorate.core.group.watch import as_type
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands, results, shards
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 from quorate.core.values import codec
@@ -140,8 +140,10 @@ class Election:
             Held: On entering with `wait=False`, another caller leads.
             LeaseExpired: The lease ended while the caller was waiting.
             LockLost: The leadership was lost inside the block, which was cancelled.
-            UsageError: `value` cannot be encoded, or `holder` is invalid.
+            UsageError: `value` cannot be encoded, `holder` is invalid, or the name begins
+                with "quorate.shards/".
         """
+        shards.refuse_reserved(self.name)
         encoded = b"" if value is None else codec.encode_value(value)
         return Leadership(
             self._claims,

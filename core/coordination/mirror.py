@@ -136,6 +136,7 @@ class _Keeper:
                 except (ConfigError, Unavailable) as error:
                     if isinstance(error, ConfigError):
                         self.rejection = error
+                        self.changed.notify()
                     error_log.ended(what, error)
                     await asyncio.sleep(AGAIN_S)
         except QuorateError as error:
@@ -233,6 +234,7 @@ class Followed(Mapping[str, V]):
 
         Raises:
             Timeout: Nothing changed in time.
+            ConfigError: The hosts now refuse the client's credentials.
             Stopped: The mapping, its host or its client was closed.
         """
         return self._wait(reader(), timeout)  # not async, because another task may await it
@@ -243,12 +245,12 @@ class Followed(Mapping[str, V]):
             seen = self._seen.setdefault(reader, keeper.changes)
         try:
             async with asyncio.timeout(timeout and keeper.transport.seconds(timeout)):
-                while keeper.changes == seen and not keeper.ended:
+                while keeper.changes == seen and not (keeper.ended or keeper.rejection):
                     await keeper.changed.wait()
         except TimeoutError:
             raise Timeout(f"nothing changed within {timeout:g} s") from None
-        if keeper.ended:
-            raise copy(keeper.ended)
+        if error := keeper.ended or keeper.rejection:
+            raise copy(error)
         self._seen[reader] = keeper.changes
 
     def _values(self) -> dict[str, Any]:

@@ -214,10 +214,10 @@ class NameKeeper:
                 checking.cancel()
             if why:
                 self._obstacle = Timeout(f"the health check of the name {name!r} {why}")
-            if self._is_healthy == bool(why):
+            was_healthy, self._is_healthy = self._is_healthy, not why
+            if self._is_healthy != was_healthy:
                 if why:
                     log.warning("%s, so the name is not listed until it passes", self._obstacle)
-                self._is_healthy = not why
                 self._restart()
             await asyncio.wait([checking])  # a check that hangs in a thread must not pile up
             await asyncio.sleep(HEALTH_CHECK_S)

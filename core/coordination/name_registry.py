@@ -329,7 +329,8 @@ class Registry:
             The updated binding.
 
         Raises:
-            NotFound: The name is not registered, or the binding has another epoch than `epoch`.
+            NotFound: The name is not registered, as while its health check fails, or the binding
+                has another epoch than `epoch`.
             Unavailable: The cluster did not confirm the change. See the error's `outcome`.
         """
         keeper, kept = self._kept(name, epoch)

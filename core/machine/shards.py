@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final
 
+from quorate.core.errors import UsageError
 from quorate.core.machine.lease_attachments import ELECTION, Attachments
 from quorate.core.machine.locks import LockTable
 from quorate.core.machine.results import LEASE_EXPIRED, Result, failed, is_failed
@@ -28,6 +29,12 @@ OTHER_COUNT: Final = "other_count"
 def members_key(name: str) -> str:
     """Return the election of a group's members, with which those of its shards begin."""
     return f"{PREFIX}{name}{SEPARATOR}"
+
+
+def refuse_reserved(election: str) -> None:
+    """Raise `UsageError` for an election of a group, in which programs must not campaign."""
+    if election.startswith(PREFIX):
+        raise UsageError(f"the election {election!r:.60} is quorate's own: use another name")
 
 
 @dataclass(eq=False, repr=False, slots=True)

@@ -10,6 +10,7 @@ import argparse
 import asyncio
 import os
 import signal
+import stat
 import subprocess
 import sys
 from collections.abc import Generator
@@ -108,7 +109,8 @@ def _process_group() -> Generator[int]:
         guard.stdout.read(1)
         has_terminal = False
         with suppress(OSError):  # In a pipeline, another command may need the terminal.
-            has_terminal = os.tcgetpgrp(0) == os.tcgetpgrp(1) == os.getpgrp()
+            is_piped = stat.S_ISFIFO(os.fstat(1).st_mode)
+            has_terminal = not is_piped and os.tcgetpgrp(0) == os.getpgrp()
         try:
             if has_terminal:
                 os.tcsetpgrp(0, guard.pid)

@@ -72,8 +72,8 @@ def _lease(call: Call, kind: Kind, request: Acquire | Release) -> int:
     from quorate.hosts.settings.roles import demand
 
     argument_checks.name(request.name)
-    if kind == "election" and request.name.startswith(shards.PREFIX):
-        raise UsageError(f"the election {request.name!r:.60} is quorate's own: use another name")
+    if kind == "election":
+        shards.refuse_reserved(request.name)
     if (kind, request.name) == ("lock", compaction.LOCK):
         demand("operate", call.role, f"the lock {compaction.LOCK!r}")
     return lease_id(call, request.lease)

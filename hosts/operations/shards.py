@@ -46,11 +46,14 @@ def _groups(machine: Machine, after: str) -> Iterator[dict[str, Any]]:
     from quorate.core.machine.shards import PREFIX, SEPARATOR, members_key
     from quorate.core.values import codec
 
-    # A colon follows the digits of all shards.
-    while first := machine.elections(PREFIX, after=after and f"{members_key(after)}:", limit=1):
+    cursor = after and f"{members_key(after)}:"  # a colon follows the digits of all shards
+    while first := machine.elections(PREFIX, after=cursor, limit=1):
         after = first[0].name.removeprefix(PREFIX).partition(SEPARATOR)[0]
-        if not after:  # a program's own election with this prefix
-            return
+        # An earlier release let programs use any name with this prefix.
+        cursor = first[0].name
+        if not cursor.removeprefix(members_key(after)).isdecimal() and cursor != members_key(after):
+            continue
+        cursor = max(cursor, f"{members_key(after)}:")
         members: dict[int, dict[str, Any]] = {}
         for record in machine.elections(members_key(after), limit=SHARDS_MAX + 1):
             for lease, owner, _ in ((record.lease, record.owner, b""), *record.candidates):

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from random import Random
 
@@ -101,6 +101,26 @@ def test_a_thousand_shards_cost_a_lease_for_each_member_and_a_few_commands(monke
         ]
         assert (await a.request("elections.list"))["elections"] == []
         await fleet.leave()
+
+    scenario()
+
+
+def test_the_elections_of_groups_are_reserved_and_older_ones_are_skipped(monkeypatch):
+    @on_three
+    async def scenario(cluster, a, b, c):
+        with pytest.raises(quorate.UsageError, match="quorate's own"):
+            a.election("quorate.shards/fleet#0").campaign()
+        monkeypatch.setattr("quorate.core.machine.shards.refuse_reserved", lambda _: None)
+        async with AsyncExitStack() as campaigns:
+            for name in ("", "#", "a", "a#leader", "a#\N{ARABIC-INDIC DIGIT THREE}", "z#z"):
+                await campaigns.enter_async_context(
+                    a.election(f"quorate.shards/{name}").campaign("x")
+                )
+            (fleet := Fleet(2)).join("b", b)
+            await pause(1)
+            listed = await a.request("shards.list")
+            assert [group["name"] for group in listed["groups"]] == ["fleet"]
+            await fleet.leave()
 
     scenario()
 

@@ -107,10 +107,15 @@ def test_the_group_dies_with_the_lock_holder(first):
 
 
 @served
-async def test_the_command_reads_from_the_terminal(host, http, url, /):
+@pytest.mark.parametrize("is_redirected", [False, True])
+async def test_the_command_reads_from_the_terminal(host, http, url, /, is_redirected):
     master, slave = pty.openpty()
     first = "import fcntl, termios; fcntl.ioctl(0, termios.TIOCSCTTY, 0)"
-    terminal = {"stdin": slave, "stdout": slave, "start_new_session": True}
+    terminal = {
+        "stdin": slave,
+        "stdout": subprocess.DEVNULL if is_redirected else slave,
+        "start_new_session": True,
+    }
     try:
         with locked(host, "--", "sh", "-c", "read n; exit $n", first=first, **terminal) as process:
             os.write(master, b"5\n")

@@ -6,6 +6,8 @@ Invariants:
 - The host with the lowest ID creates the group. The others adopt the configuration that it sends.
 - A host that finds a peer with a log never creates a second group. It waits to be added. So does a
   host that a peer refuses as unknown.
+- A host without `peers` may be the first host of a grown cluster, and have lost its folder. If it
+  has a fixed port, it first gives that cluster's members the time to dial it.
 
 `decide` is a pure function, which `Bootstrap` calls again after every change.
 """
@@ -23,6 +25,7 @@ from quorate.core.raft.driver import RaftDriver
 from quorate.core.raft.journal_records import BASE_INDEX
 from quorate.core.raft.members import Configuration, Member
 from quorate.core.system.clock import NO_TIMER, Clock, Timer
+from quorate.core.wire import address
 from quorate.core.wire.handshake import Code
 from quorate.core.wire.limits import Lane
 from quorate.core.wire.mesh_interface import Links
@@ -37,6 +40,8 @@ TICKET = "join"
 """The handshake key with which a host asks to be added; see `membership/joining.py`."""
 AHEAD_AFTER_S = 3.0
 """With `found=True`, how long to wait for a host that does not answer."""
+LISTEN_S = 1.5
+"""How long a host without `peers` waits to be dialled. Members redial at least once a second."""
 CHECK_S = 0.25
 REPORT_AFTER_S = 3.0
 """How long a host waits before it logs the reason."""
@@ -151,6 +156,8 @@ class Bootstrap:
         self._driver: RaftDriver | None = None
         self._mesh: Links | None = None
         self._peers: Mapping[str, str] = {}
+        self._callers: dict[str, PeerMetadata] = {}
+        """The hosts with a log that have dialled this host, although it has no `peers`."""
         self._unfound = "it has not been resolved yet"
         self.join_problem = ""
         """Why the host at the `join` address cannot be asked, or ""."""
@@ -308,6 +315,13 @@ class Bootstrap:
         else:
             self._evaluate()
 
+    def on_stranger(self, peer: str, about: PeerMetadata) -> bool:
+        """Return whether an unknown peer shows that this host without `peers` has a group."""
+        if self._settings.peers or self._configuration.members or _is_empty(about):
+            return False
+        self._callers[peer] = about
+        return True
+
     def on_found(self, peers: Mapping[str, str], problem: str) -> None:
         """Record the result of DNS discovery.
 
@@ -359,6 +373,10 @@ class Bootstrap:
             )
         answers = {host: self._about(host) for host in self._peers if host != self._host_id}
         folder, ahead = self._journal.folder_id, self._settings.found
+        if not self._settings.peers and not ahead:
+            if waited_s < LISTEN_S and address.parse(self._settings.listen)[1]:
+                return Verdict("it is about to create a cluster, unless one already has this host")
+            answers |= self._callers
         assert self._mesh is not None
         refusals = {host: self._mesh.refusal(host) for host in answers}
         return decide(
@@ -366,9 +384,7 @@ class Bootstrap:
         )
 
     def _found(self, folders: Mapping[str, str]) -> None:
-        members = [
-            Member(host, address, folder=folders[host]) for host, address in self._peers.items()
-        ]
+        members = [Member(host, at, folder=folders[host]) for host, at in self._peers.items()]
         self._begin(Configuration.of(members, self._fresh_bytes(8).hex()))
 
     def _begin(self, configuration: Configuration) -> None:

@@ -3,19 +3,28 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import Final
 
 from quorate.core.coordination.kv import KV
 from quorate.core.errors import QuorateError
+from quorate.core.group.command_versions import NAMESPACE
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.node.membership.client_redirect import ADMIN_NAMESPACE, WILDCARD_SUFFIX
 from quorate.hosts.node.runtime.runtime import Runtime
 
+LEAVING: Final = "leaving/"
+"""By host: the `ticket` of an unfinished leave, and whether an operator has `removed` the host."""
+REPLACED_BY: Final = "replaced-by/"
+"""By new host: the member that `Members.replace` has begun to remove for it."""
 
-async def forget_host(runtime: Runtime, host_id: str, timeout_s: float) -> None:
+
+async def forget_host(runtime: Runtime, host_id: str, timeout_s: float, *, has_left: bool) -> None:
     """Delete a removed host's overrides and admin address. What an error leaves is harmless."""
     group = runtime.group
+    keys = [(ADMIN_NAMESPACE, host_id), (ADMIN_NAMESPACE, host_id + WILDCARD_SUFFIX)]
+    keys += [(NAMESPACE, REPLACED_BY + host_id), *[(NAMESPACE, LEAVING + host_id)] * has_left]
     with suppress(QuorateError):
         await host_overrides.prune(group, runtime.configuration.ids - {host_id}, timeout_s)
-        for key in (host_id, host_id + WILDCARD_SUFFIX):
-            if group.machine.kv_get(key, ADMIN_NAMESPACE) is not None:
-                await KV(group, ADMIN_NAMESPACE).delete(key, timeout=timeout_s)
+        for namespace, key in keys:
+            if group.machine.kv_get(key, namespace) is not None:
+                await KV(group, namespace).delete(key, timeout=timeout_s)

@@ -45,7 +45,7 @@ async def _dial(runtime: Runtime, address: str) -> str:
     try:
         peer = await runtime.mesh.who_is_at(address)
     except OSError as error:
-        return str(error) or "no answer"
+        return f"{str(error) or 'no answer'}; it must be a peer address, not an admin address"
     if peer == runtime.host_id or not HOST_ID.fullmatch(peer):
         return f"the host there has the ID {peer!r:.70}; give the peer address of another host"
     if not runtime.mesh.is_up(peer):

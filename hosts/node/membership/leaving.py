@@ -9,8 +9,17 @@ import asyncio
 from typing import Final
 
 from quorate.core.calls.retry import OutcomeTracker
-from quorate.core.errors import MembershipRefused, OutcomeUnknown, QuorateError, Timeout
+from quorate.core.coordination.kv import KV
+from quorate.core.errors import (
+    MembershipRefused,
+    NotCommitted,
+    OutcomeUnknown,
+    QuorateError,
+    Timeout,
+)
+from quorate.core.group.command_versions import NAMESPACE
 from quorate.hosts.agents.model.departure import Phase
+from quorate.hosts.node.membership.former_members import LEAVING
 from quorate.hosts.node.membership.leader_requests import RETRY_S, ask_leader
 from quorate.hosts.node.membership.members import Members
 from quorate.hosts.node.membership.replica_coverage import POLL_S
@@ -49,8 +58,14 @@ async def leave_cluster(runtime: Runtime, members: Members) -> None:
 async def _leave(runtime: Runtime, timeout_s: float) -> None:
     journal, now = runtime.folder.journal, runtime.clock.monotonic
     until, earlier_ticket = now() + timeout_s, journal.ticket
-    # The ticket is on disk first, or a crash could leave a host that never rejoins.
-    journal.set_ticket(runtime.dependencies.fresh_bytes(TICKET_BYTES).hex())
+    ticket = runtime.dependencies.fresh_bytes(TICKET_BYTES).hex()
+    try:  # The cluster has the ticket first, so that an operator's removal can revoke it.
+        kv = KV(runtime.group, NAMESPACE)
+        await kv.put(LEAVING + runtime.host_id, {"ticket": ticket}, timeout=timeout_s)
+    except QuorateError as error:
+        raise NotCommitted(str(error)) from error
+    # The ticket is on disk before the request, or a crash could leave a host that never rejoins.
+    journal.set_ticket(ticket)
     runtime.departure.expects_removal = True
     try:
         await _flush(runtime, until)

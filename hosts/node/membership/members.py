@@ -23,6 +23,7 @@ from quorate.core.errors import (
     NotLeader,
     OutcomeUnknown,
     QuorateError,
+    StorageFull,
     Unavailable,
     Unsupported,
     UsageError,
@@ -31,11 +32,12 @@ from quorate.core.group.command_versions import NAMESPACE
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.rpc import Reply
 from quorate.core.raft.members import MEMBERS_MAX, Change, Member, NotNow, address_hint
+from quorate.core.system.clock import countdown
 from quorate.core.system.tasks import answers_of
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.node.bootstrap.addresses import check_dialled
 from quorate.hosts.node.membership.client_redirect import ClientRedirector
-from quorate.hosts.node.membership.former_members import forget_host
+from quorate.hosts.node.membership.former_members import LEAVING, REPLACED_BY, forget_host
 from quorate.hosts.node.membership.joining import JoinRequests
 from quorate.hosts.node.membership.leader_requests import CHANGE, RETRY_S, ask_change, ask_leader
 from quorate.hosts.node.membership.replica_coverage import POLL_S
@@ -284,12 +286,16 @@ class Members(PublicApi):
                 if self._group.leader == host_id:
                     with suppress(QuorateError):  # a leader can also commit its own removal
                         await self._transfer(None, min(TRANSFER_TIMEOUT_S, (until - now()) / 2))
+            if leaving := self.voters.stored(LEAVING + host_id):
+                record = {**leaving, "removed": True}
+                kv = KV(self._group, NAMESPACE)
+                await kv.put(LEAVING + host_id, record, timeout=max(RETRY_S, until - now()))
             await self._change(Change("remove", host_id, force=force), until - now())
         except QuorateError:
             self.work.after_failed_removal(host_id)
             raise
         if host_id != self._me:
-            await forget_host(self._runtime, host_id, max(0.0, until - now()))
+            await forget_host(self._runtime, host_id, max(0.0, until - now()), has_left=False)
 
     async def check_removal(self, host_id: str, timeout_s: float) -> None:
         """Raise the error with which the leader would refuse to remove a voter now."""
@@ -417,8 +423,8 @@ class Members(PublicApi):
         """Replace a member by a new voter, in the order that keeps a majority.
 
         A reachable member is removed once the new host votes. An unreachable member is removed
-        before the new host gets its vote, because it counts toward the size of the majority. After
-        an error, repeat the call to resume it.
+        once the new host answers, and before it votes, because it counts toward the size of the
+        majority. After an error, repeat the call to resume it.
 
         Args:
             old: The ID of the member to remove.
@@ -430,7 +436,7 @@ class Members(PublicApi):
             The new member.
 
         Raises:
-            NotFound: Neither `old` nor `new` is a member.
+            NotFound: `old` is not a member, and was not replaced by `new`.
             UsageError: `old` and `new` are the same.
             ConfigError: The new ID or address is invalid.
             MembershipRefused: One of the changes is not possible now.
@@ -443,19 +449,37 @@ class Members(PublicApi):
             )
         timeout, retry = change.get("timeout"), change.get("retry")
         await self._again(partial(self._group.read_point, "linearizable"), {**change})
-        if self.get(new) is None:
+        marker = REPLACED_BY + new
+        if self.voters.stored(marker) != old:
             await self._was(old, change.get("request_id"), self._group.seconds(timeout))
+
+        async def remove_old() -> None:
+            with suppress(StorageFull):  # a repeated call then raises `NotFound`
+                await KV(self._group, NAMESPACE).put(marker, old, timeout=timeout, retry=retry)
+            await self.remove(old, **change)
+
         with OutcomeTracker() as outcome:
-            if self.get(old) and old != self._me and not self._runtime.relay.is_up(old):
-                # As a member, the new host shows a repeated call that the replacement has begun.
+            if self.get(old) and not self._is_reachable(old):
                 await self.add(new, address, role="learner", timeout=timeout, retry=retry)
                 outcome.may_be_applied = True
-                await self.remove(old, **change)
+                await self._wait_reachable(new, timeout or CHANGE_TIMEOUT_S)
+                await remove_old()
             member = await self.add(new, address, **change)
             outcome.may_be_applied = True
             if self.get(old):
-                await self.remove(old, **change)
+                await remove_old()
         return member
+
+    def _is_reachable(self, host_id: str) -> bool:
+        return host_id == self._me or self._runtime.relay.is_up(host_id)
+
+    async def _wait_reachable(self, host_id: str, timeout_s: float) -> None:
+        left = countdown(self._group.clock, timeout_s)
+        while not self._is_reachable(host_id):
+            if left() <= 0:
+                what = f"host {host_id!r} does not answer, so it has replaced no member yet"
+                raise Unavailable(f"{what}. {address_hint(host_id)}", outcome="applied")
+            await asyncio.sleep(RETRY_S)
 
     async def transfer(
         self,

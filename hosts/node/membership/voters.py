@@ -6,7 +6,8 @@ members.leave [] -> None, once the sender is removed
 Invariants:
 - One decision is made at a time, on the latest committed members.
 - A voter is demoted or leaves only if the wanted number of voters remains.
-- A ticket admits its host once, so a host that an operator has removed stays removed.
+- A ticket admits its host once, and an operator's removal revokes that of an unfinished leave. So a
+  host that an operator has removed stays removed.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from quorate.core.group.command_versions import NAMESPACE
 from quorate.core.group.rpc import Reply, answer
 from quorate.core.raft.members import Change
 from quorate.hosts.node.bootstrap.addresses import check_dialled
-from quorate.hosts.node.membership.former_members import forget_host
+from quorate.hosts.node.membership.former_members import LEAVING, forget_host
 from quorate.hosts.node.membership.leader_requests import ask_change
 from quorate.hosts.node.runtime.runtime import Runtime
 from quorate.hosts.settings.config import check_host_id
@@ -54,14 +55,15 @@ class Voters:
         runtime.group.requests.handle(JOIN, self._on_join)
         runtime.group.requests.handle(LEAVE, self._on_leave)
 
-    def _stored(self, key: str) -> Any:
+    def stored(self, key: str) -> Any:
+        """Return a record about the members from this host's copy of the state, or None."""
         row = self._group.machine.kv_get(key, NAMESPACE)
         return None if row is None else record_of(row).value
 
     @property
     def rule(self) -> VoterRule | None:
         """The operator's decision, from this host's copy of the state."""
-        count, silent_s, *_ = self._stored(RULE_KEY) or (0, 0.0)
+        count, silent_s, *_ = self.stored(RULE_KEY) or (0, 0.0)
         return VoterRule(count, silent_s) if count else None
 
     @property
@@ -128,9 +130,10 @@ class Voters:
         check_dialled(address)
         async with self._deciding():
             configuration = self._runtime.configuration
-            tickets: list[str] = self._stored(TICKETS_KEY) or []
+            tickets: list[str] = self.stored(TICKETS_KEY) or []
             if host_id not in configuration:
-                if ticket in tickets:
+                revoked = {"ticket": ticket, "removed": True}
+                if ticket in tickets or self.stored(LEAVING + host_id) == revoked:
                     raise MembershipRefused(
                         f"it was removed from the cluster: run `quorate member add {host_id} "
                         f"{address}` to add it again"
@@ -156,7 +159,7 @@ class Voters:
                     )
                 await self._change(Change("promote", spare))
             await self._change(Change("remove", host_id))
-        await forget_host(self._runtime, host_id, STEP_TIMEOUT_S)
+        await forget_host(self._runtime, host_id, STEP_TIMEOUT_S, has_left=True)
 
     def _lacks_voters_without(self, host_id: str) -> bool:
         runtime = self._runtime

@@ -245,7 +245,7 @@ class Runtime(Hooks):
         def on_stranger(peer: str, about: PeerMetadata) -> Refusal | None:
             if TICKET in about and not was_added_since(journal, about):
                 return self.on_ticket(peer, about)
-            if waits:
+            if waits or self.bootstrap.on_stranger(peer, about):
                 self.peer_book.on_stranger(peer, about)
             if self.group.leader is None and was_added_since(journal, about):
                 self.peer_book.admit(peer, about)

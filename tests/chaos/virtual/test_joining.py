@@ -9,6 +9,7 @@ import pytest
 from quorate import ConfigError, Host, RemovedFromCluster, Timeout
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.chaos.virtual.links import VirtualLinks
+from quorate.hosts.node.bootstrap import bootstrap
 from quorate.hosts.node.bootstrap.bootstrap import decide
 from quorate.hosts.node.membership import voters
 from tests.chaos.virtual.support import roles
@@ -30,6 +31,30 @@ def test_hosts_that_a_cluster_refuses_never_bootstrap(injected, monkeypatch):
             if not injected:
                 with pytest.raises(Timeout, match=r"not a member.*--join ADDRESS"):
                     await extra.ready(1)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("injected", [False, True])
+def test_a_first_host_that_lost_its_folder_returns_to_its_cluster(injected, monkeypatch):
+    """Injected bug: a host without peers bootstraps at once."""
+
+    async def scenario():
+        async with VirtualCluster.local(1) as cluster:
+            for host_id in "bc":
+                await (await cluster.restart(host_id, peers={}, join="a:1")).ready()
+            await cluster.hosts["a"].kv.put("kept", 1)
+            await asyncio.sleep(3)
+            await cluster.kill("a")
+            await asyncio.sleep(30)
+            if injected:
+                monkeypatch.setattr(bootstrap, "LISTEN_S", 0)
+            machine = cluster.world.machines["a"]
+            machine.disk.wipe(machine.rng)
+            a = await cluster.restart("a", peers={}, listen="a:1")
+            await a.ready()
+            await asyncio.sleep(3)
+            assert (roles(a), await a.kv.get("kept")) == (("a/", None) if injected else ("abc/", 1))
 
     run(scenario())
 
@@ -84,7 +109,7 @@ def test_a_removed_folder_does_not_rejoin(when):
 def test_a_host_that_was_removed_before_it_got_the_log_does_not_rejoin(injected, monkeypatch):
     """Injected bug: used tickets are forgotten."""
     if injected:
-        monkeypatch.setattr(voters.Voters, "_stored", lambda *_: None)
+        monkeypatch.setattr(voters.Voters, "stored", lambda *_: None)
 
     async def scenario():
         async with VirtualCluster.local(3) as cluster:

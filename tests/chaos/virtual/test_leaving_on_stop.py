@@ -100,6 +100,35 @@ def test_a_voter_stays_a_member_unless_enough_voters_remain(learner, injected, m
     run(scenario())
 
 
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_host_that_may_have_left_returns_unless_an_operator_removes_it(is_removed):
+    async def scenario():
+        async with VirtualCluster.local(3, leave_on_stop=True) as cluster:
+            d = await start(cluster, "d")
+            await d.ready()
+            await asyncio.sleep(3)
+            journal, stop = d.runtime.folder.journal, asyncio.create_task(cluster.stop_host("d"))
+            while not journal.ticket:  # noqa: ASYNC110
+                await asyncio.sleep(0.00001)
+            for host_id in "abc":
+                cluster.world.machines[host_id].pause()
+            await stop
+            for host_id in "abc":
+                await cluster.kill(host_id)
+            for host_id in "abc":
+                await start(cluster, host_id)
+            await asyncio.sleep(10)
+            a = cluster.hosts["a"]
+            assert roles(a) == "abc/d"
+            if is_removed:
+                await a.members.remove("d")
+            await start(cluster, "d")
+            await asyncio.sleep(10)
+            assert roles(a) == ("abc/" if is_removed else "abc/d")
+
+    run(scenario())
+
+
 @pytest.mark.parametrize("injected", [False, True])
 def test_a_leader_leaves_with_its_locks_released_and_rejoins(injected, monkeypatch):
     """Injected bug: the folder does not record that it has left."""

@@ -61,6 +61,7 @@ def test_a_replacement_resumes_in_the_safe_order(old, injected, steps, monkeypat
             with pytest.raises(Unavailable) as raised:
                 await a.members.replace("c", "d", "d:1", timeout=2)
             assert raised.value.outcome != "not_applied"
+            assert a.configuration.is_voter("c"), "it stays until the new host answers"
             await cluster.restart("d", join=True)
             for host in (cluster.hosts["b"], a):
                 reply = await host.request("members.replace", member="c", id="d", address="d:1")
@@ -81,5 +82,9 @@ def test_a_mistaken_replacement_changes_nothing():
             with pytest.raises(MembershipRefused, match="member already"):
                 await a.members.replace("c", "b", "d:1")
             assert roles(a) == "abc/"
+            await (await cluster.restart("d", peers={}, join="a:1")).ready()
+            with pytest.raises(NotFound):
+                await a.members.replace("x", "d", "d:1")
+            assert roles(a) == "abc/d"
 
     run(scenario())

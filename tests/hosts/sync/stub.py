@@ -9,6 +9,7 @@ import copy
 import inspect
 import subprocess
 import sys
+from collections.abc import Mapping
 from functools import cache
 from importlib import import_module
 from typing import is_typeddict
@@ -168,11 +169,14 @@ class Stub(ast.NodeTransformer):
     def write(self, cls):
         lines, bases, seen = [], [], {*HIDDEN.get(cls.__name__, ()), *internal_names(cls)}
         special = {*DUNDERS, "__await__", *(["__init__"] if cls is quorate.Host else [])}
+        if issubclass(cls, Mapping) and not is_typeddict(cls):
+            special |= Mapping.__abstractmethods__
         parts = [one for one in cls.__mro__ if one.__module__.startswith("quorate.")]
         if cls is quorate.Host:
             parts, bases = [cls], ["Client"]
         # Inherited methods are copied, so they need the argument that the base class was given.
-        given = (one.slice for one in node_of(cls).bases if isinstance(one, ast.Subscript))
+        slices = (one.slice for one in node_of(cls).bases if isinstance(one, ast.Subscript))
+        given = (getattr(one, "elts", [one])[-1] for one in slices)
         self.inherited_value = next(map(ast.unparse, given), "Any")
         for part in parts:
             self.module, node = part.__module__, node_of(part)
