@@ -19,7 +19,7 @@ from tests.readme.words import EVERYWHERE, commands
 from tests.tidy.source import ROOT
 
 OPERATIONS_HEAD = "| Request and name | Description |\n| --- | --- |\n"
-GAPS_HEAD = "| Missing from | Operations | Reason |\n| --- | --- | --- |\n"
+GAPS_HEAD = "| Missing from | Operations |\n| --- | --- |\n"
 TRANSPORTS = {"python": "Python", "client": "clients", "command": "the command"}
 ERROR_FAMILIES = {
     "Usage errors": quorate.UsageError,
@@ -64,15 +64,13 @@ def _row(operation: Operation) -> str:
 
 
 def _gaps() -> list[str]:
-    names: dict[tuple[str, str], list[str]] = {}
+    names: dict[str, list[str]] = {}
     for name, operation in table.operations().items():
-        missing = operation.missing
-        for why in dict.fromkeys(missing.values()):
-            shown = [word for key, word in TRANSPORTS.items() if missing.get(key) == why]
-            names.setdefault((", ".join(shown), why), []).append(f"`{name}`")
+        if shown := [word for key, word in TRANSPORTS.items() if key in operation.missing]:
+            names.setdefault(", ".join(shown), []).append(f"`{name}`")
     return [
-        _cells(_sentence(shown)[:-1], ", ".join(operations), _sentence(why))
-        for (shown, why), operations in sorted(names.items())
+        _cells(_sentence(shown)[:-1], ", ".join(operations))
+        for shown, operations in sorted(names.items())
     ]
 
 

@@ -138,6 +138,6 @@ def test_wrong_usage_starts_nothing(words: str, text: str, capsys: Output) -> No
 def test_the_manual_and_the_command_list_every_example(capsys: Output) -> None:
     page = (ROOT / "docs/reference/experiments.md").read_text(encoding="utf-8")
     section = page.partition("## Examples")[2].partition("\n## ")[0]
-    documented = re.findall(r"^\| `([a-z-]+)` \|", section, re.MULTILINE)
+    documented = re.findall(r"`([a-z-]+)`", section)
     assert main(["example"]) == 0
     assert [line.split()[0] for line in capsys.readouterr().out.splitlines()] == sorted(documented)
