@@ -14,6 +14,7 @@ from itertools import islice
 from typing import Any, Final
 
 from quorate.core.errors import UsageError
+from quorate.core.machine import argument_checks
 from quorate.core.machine.lease_attachments import ELECTION, Attachments
 from quorate.core.machine.locks import LockTable
 from quorate.core.machine.results import LEASE_EXPIRED, Result, failed, is_failed
@@ -33,6 +34,7 @@ def members_key(name: str) -> str:
 
 def refuse_reserved(election: str) -> None:
     """Raise `UsageError` for an election of a group, in which programs must not campaign."""
+    argument_checks.name(election)
     if election.startswith(PREFIX):
         raise UsageError(f"the election {election!r:.60} is quorate's own: use another name")
 
