@@ -39,7 +39,7 @@ While it lives, the group's ID cannot be reused."""
 
 async def run(args: argparse.Namespace, address: str, token: str | None, ca: str | None) -> int:
     """Return the command's exit status. Raises the errors of `connect` and `Lock.acquire`."""
-    if sys.platform == "win32":
+    if not hasattr(os, "killpg"):
         raise UsageError("quorate lock needs process groups, which Windows lacks")
     ttl_s = TTL_S if args.ttl is None else args.ttl
     hosts = ",".join(address.replace(",", " ").split())

@@ -148,8 +148,8 @@ class OwnAddress:
         """Return the new address to announce to the group, or None if there is none."""
         own, member = self.address, configuration.get(self._host_id)
         if member is None:
-            if self._settings.join:
-                self._remember(own)  # the call that adds this host supplies its address
+            if self._settings.join or not self._settings.peers:
+                self._remember(own)  # its addition or its own bootstrap supplies its address
             return None
         if own is None:
             alone = len(configuration.members) == 1

@@ -87,6 +87,8 @@ CHANGES: dict[str, tuple[str, object]] = {
     "post_v1_members_member_promote": ("members/b/promote", None),
     "put_v1_members_member_address": ("members/c/address", {"address": "127.0.0.1:2"}),
     "delete_v1_members_member": ("members/c", None),
+    "post_v1_members_member_replace": ("members/d/replace", {"id": "b", "address": "127.0.0.1:1"}),
+    "put_v1_members_voters": ("members:voters", {"count": 3}),
     "post_v1_leader_transfer": ("leader:transfer", {}),
     "post_v1_upgrade_finalize": ("upgrade:finalize", None),
     "post_v1_disk_compact": ("disk:compact", None),

@@ -9,6 +9,7 @@ import aiohttp
 import pytest
 
 from quorate import Host
+from quorate.core.raft.members import Member
 from quorate.core.telemetry.error_logging import LINES_MAX
 from tests.hosts.server.real_hosts import (
     admin_log,
@@ -28,7 +29,8 @@ def test_an_order_leaves_a_line_that_says_who_from_where_and_what(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def scenario(host: Host, http: aiohttp.ClientSession, url: str) -> None:
-        spy(host.members, "add", return_value=None)  # so that the address is never dialled
+        added = Member("d", "127.0.0.1:7404")
+        spy(host.members, "add", return_value=added)  # so that the address is never dialled
         member = {"id": "d", "address": "127.0.0.1:7404"}
         await http.put(f"{url}/v1/kv/salaries%2Fann%0A", json="a lot", headers=RIGHT)
         await http.post(f"{url}/v1/members", json=member, headers=RIGHT)

@@ -197,6 +197,7 @@ async def test_membership_operations_answer_as_documented(
         await ask("POST /v1/upgrade:finalize")
         await ask("PUT /v1/members:voters", {"count": 3, "silent_s": 60})
         new = {"id": "x", "address": other.address}
+        await host.members.add("gone", "127.0.0.1:1", role="learner")
         await ask("POST /v1/members/{member}/replace", new, member="gone")
         await ask("DELETE /v1/members/{member}")
     assert (ask.asked, ask.wrong) == (NEED_OTHERS, [])

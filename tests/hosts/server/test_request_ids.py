@@ -99,6 +99,9 @@ async def test_a_mutating_request_can_be_resent_to_another_host() -> None:
                     agents.get("till").options(delivery="at_least_once", retry=1).tell.pay("x")
                     await until(agents.dead_letters)
                     letter = agents.dead_letters()[0].id
+                if name == "post_v1_members_member_replace":
+                    await cluster.hosts["a"].members.add("d", "127.0.0.1:1", role="learner")
+                    body = {"id": "b", "address": cluster.hosts["b"].address}
                 if body == {"lease": "{lease}"}:
                     body = {"lease": lease}
                 method, taken = methods[name]

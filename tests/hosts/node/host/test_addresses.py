@@ -128,7 +128,8 @@ def test_an_added_address_is_authoritative_and_a_bootstrap_address_is_a_guess(
     in_group = Configuration.of([Member("b", "two:1")])
     for join, advertised in ((True, None), (False, "one:1")):
         (tmp_path / str(join)).mkdir()
-        own = OwnAddress("b", Settings(listen="one:1", join=join), tmp_path / str(join))
+        settings = Settings(listen="one:1", join=join, peers={"a": "other:1", "b": "one:1"})
+        own = OwnAddress("b", settings, tmp_path / str(join))
         assert own.moved_to(Configuration()) is None
         assert own.moved_to(in_group) == advertised
 
