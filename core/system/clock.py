@@ -49,7 +49,7 @@ class Scheduler(Protocol):
         """Run `callback` after the current callback. Call this only from the owning thread."""
         ...
 
-    def call_later(self, delay_s: float, callback: Callable[[], object]) -> Timer:
+    def call_later(self, delay_s: float, callback: Callable[[], object], /) -> Timer:
         """Run `callback` after `delay_s` seconds."""
         ...
 

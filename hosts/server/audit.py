@@ -21,14 +21,13 @@ from aiohttp.http_exceptions import HttpProcessingError
 
 from quorate.core.telemetry.error_logging import WINDOW_S, LogThrottle
 from quorate.core.wire.address import join
+from quorate.hosts.server.request import Request
 
 log = logging.getLogger("quorate.admin")
 audit_log = logging.getLogger("quorate.admin.orders")
 """The audit log. It defaults to INFO, so it is kept even if the application logs only warnings."""
 
 TRACE: web.AppKey[AuditLog] = web.AppKey("trace")
-FIELDS: web.RequestKey[dict[str, Any]] = web.RequestKey("fields")
-"""The key under which a request stores its parsed body fields."""
 LOGGED_FIELDS: Final = (
     *("id", "address", "role", "to", "host", "strategy", "undo"),
     *("class", "name", "method", "text", "key", "ttl", "bytes", "seconds"),
@@ -75,11 +74,11 @@ class AuditLog:
         self._changes += 1
         return self._logs_data or not _is_data_write(operation)
 
-    def log_write(self, request: web.Request, who: str, end: object) -> None:
+    def log_write(self, request: Request, who: str, end: object) -> None:
         """Log a write request. `who` describes the token, and `end` the result."""
         audit_log.info("%s from %s, %s: %s", _what(request), address_of(request), who, end)
 
-    def refused(self, request: web.Request, why: str) -> None:
+    def refused(self, request: Request, why: str) -> None:
         """Log a request that was not authorized."""
         self._refused += 1
         self._refusals.line(f"{_what(request)} from {address_of(request)}: {why}")
@@ -123,17 +122,16 @@ class _ServerLogHandler(logging.Handler):
             log.error(text, exc_info=record.exc_info)
 
 
-def address_of(request: web.Request) -> str:
+def address_of(request: Request) -> str:
     """Return the client's address and port, for correlation with other logs."""
     peer: Any = request.get_extra_info("peername")
     return join(peer[0], peer[1]) if peer else "a disconnected client"
 
 
-def _what(request: web.Request) -> str:
+def _what(request: Request) -> str:
     """Describe a request by its method, raw path and identifying body fields."""
-    fields: dict[str, Any] = request.get(FIELDS) or {}
     path = request.rel_url.raw_path[:TEXT_CHARS_MAX]
-    return " ".join((request.method, path, *target_of(fields, LOGGED_FIELDS)))
+    return " ".join((request.method, path, *target_of(request.fields, LOGGED_FIELDS)))
 
 
 def target_of(fields: Mapping[str, Any], names: Iterable[str]) -> list[str]:

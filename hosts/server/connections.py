@@ -7,9 +7,7 @@ that has sent no request yet. A connection with a running request is never evict
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable, Generator, Hashable
-from contextlib import contextmanager
+from collections.abc import Callable, Hashable
 from typing import Final, Protocol
 
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
@@ -122,9 +120,8 @@ class ClientConnections:
             del self._busy[client_connection]
             (self._known if known else self._strangers)[client_connection] = None
 
-    @contextmanager
-    def writing(self, operation: str, target: Hashable) -> Generator[None]:
-        """Count a write request while it runs.
+    def begin_write(self, operation: str, target: Hashable) -> None:
+        """Count a write request until `end_write`.
 
         At the limit a caller gets no response at all, so the writes that fill the connections are
         refused earlier. That leaves room for refusals, probes, lease renewals and other targets.
@@ -136,24 +133,24 @@ class ClientConnections:
         Raises:
             Overloaded: Most connections are busy, and many of them serve this operation or target.
         """
-        flows = {(operation, target): TARGET_RATIO, operation: OPERATION_RATIO}
-        for flow, ratio in flows.items():
-            is_crowded = len(self._busy) > math.ceil(ratio * self.connections_max)
-            if is_crowded and self._writes.get(flow, 0) > MANY_RATIO * self.connections_max:
+        writes, limit = self._writes, self.connections_max
+        for flow, ratio in (((operation, target), TARGET_RATIO), (operation, OPERATION_RATIO)):
+            is_crowded = len(self._busy) - 1 >= ratio * limit
+            if is_crowded and writes.get(flow, 0) > MANY_RATIO * limit:
                 self._refused += 1
                 raise Overloaded(
-                    f"{self._writes[flow]} such requests are already waiting on this host "
-                    f"(admin_connections_max is {self.connections_max}); retry later",
+                    f"{writes[flow]} such requests are already waiting on this host "
+                    f"(admin_connections_max is {limit}); retry later",
                     retry_after=FULL_RETRY_AFTER_S,
                 )
-        for flow in flows:
-            self._writes[flow] = self._writes.get(flow, 0) + 1
-        try:
-            yield
-        finally:
-            for flow in flows:
-                if others := self._writes.pop(flow) - 1:
-                    self._writes[flow] = others
+        for flow in ((operation, target), operation):
+            writes[flow] = writes.get(flow, 0) + 1
+
+    def end_write(self, operation: str, target: Hashable) -> None:
+        """Stop counting a write request."""
+        for flow in ((operation, target), operation):
+            if others := self._writes.pop(flow) - 1:
+                self._writes[flow] = others
 
     def statistics(self) -> dict[str, int]:
         return {

@@ -8,9 +8,8 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
-from aiohttp import web
-
 from quorate.core.errors import UsageError
+from quorate.hosts.server.request import Request
 
 TAGS_MAX: Final = 32
 TAG: Final = re.compile(r'[ \t,]*(?:(W/)?"([^\0- "\x7f]*)"|([0-9]+))[ \t]*(?:,[ \t,]*|\Z)')
@@ -28,7 +27,7 @@ class Tags(NamedTuple):
         return revision != 0 if self.star else revision in self.revisions
 
 
-def tags_of(request: web.Request, header: str) -> Tags | None:
+def tags_of(request: Request, header: str) -> Tags | None:
     """Parse a header, or return None if it was not sent. Raises `UsageError`.
 
     Weak tags count only in `If-None-Match`.

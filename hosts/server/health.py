@@ -8,10 +8,11 @@ from quorate.hosts.node.health.readiness import not_ready_reason
 from quorate.hosts.operations.call import Call
 from quorate.hosts.operations.fields import Empty
 from quorate.hosts.operations.problems import plain
+from quorate.hosts.server.request import Request
 from quorate.hosts.server.responses import ok, refuse
 
 
-async def readyz(http: web.Request, call: Call, request: Empty) -> web.Response:
+async def readyz(http: Request, call: Call, request: Empty) -> web.Response:
     """Report whether this host is in service, knows a leader and has caught up with the log."""
     status = call.host.status()
     reason = not_ready_reason(status)
@@ -20,7 +21,7 @@ async def readyz(http: web.Request, call: Call, request: Empty) -> web.Response:
     return refuse(plain(503, "NotReady", reason, ready=False, host=status["host"]))
 
 
-async def health(http: web.Request, call: Call, request: Empty) -> web.Response:
+async def health(http: Request, call: Call, request: Empty) -> web.Response:
     """Return the cluster's health. Critical is a 503, for monitors that read only the status."""
     verdict = await call.host.survey.health(call.timeout)
     if verdict["level"] != "critical":

@@ -26,6 +26,7 @@ from quorate.hosts.operations.json_values import parse
 from quorate.hosts.operations.operation import WAITING, Operation
 from quorate.hosts.operations.problems import plain
 from quorate.hosts.server import parsing
+from quorate.hosts.server.request import Request
 from quorate.hosts.server.responses import refuse
 
 if TYPE_CHECKING:
@@ -171,10 +172,10 @@ CONDITIONS: Final = ("If-Match", "If-None-Match")
 
 
 async def checked(
-    request: web.Request,
     operation: Operation,
-    handler: Callable[[web.Request], Awaitable[web.StreamResponse]],
+    handler: Callable[[Request], Awaitable[web.StreamResponse]],
     key: str,
+    request: Request,
 ) -> web.StreamResponse:
     """Run `handler`, unless the request's key is bound to a different request.
 
@@ -187,7 +188,7 @@ async def checked(
         return await handler(request)
     fingerprints, digest = request.app[FINGERPRINTS], await fingerprint(request, operation)
     claims: list[Claim] = []
-    timeout_s, began = request[parsing.TIMEOUT_S], monotonic()
+    timeout_s, began = request.timeout_s, monotonic()
     for scope in _scopes(request, operation):
         claim = await fingerprints.claim(
             scope, key, digest, timeout_s, needs_majority=operation.needs_majority
@@ -200,7 +201,7 @@ async def checked(
             )
             return refuse(plain(422, "IdempotencyKeyReused", detail))
         claims.append(claim)
-    request[parsing.TIMEOUT_S] = max(began + timeout_s - monotonic(), timeout_s / 10)
+    request.timeout_s = max(began + timeout_s - monotonic(), timeout_s / 10)
     try:
         return await handler(request)
     except (UsageError, NotFound) as error:
@@ -209,7 +210,7 @@ async def checked(
         raise
 
 
-async def fingerprint(request: web.Request, operation: Operation) -> bytes:
+async def fingerprint(request: Request, operation: Operation) -> bytes:
     """Return a digest of the request, ignoring its wait options, encoding and JSON layout."""
     body = await parsing.body(request) if operation.has_body else b""
     is_raw = parsing.is_raw(request)
@@ -222,7 +223,7 @@ async def fingerprint(request: web.Request, operation: Operation) -> bytes:
     return blake2b(head.encode() + body, digest_size=FINGERPRINT_BYTES).digest()
 
 
-def _scopes(request: web.Request, operation: Operation) -> list[str]:
+def _scopes(request: Request, operation: Operation) -> list[str]:
     """Return the key's scopes: its path and, for a conditional write, all transactions."""
     scopes = [json.dumps([request.path, *request.match_info.values()])]
     given = {*request.query, *(name for name in CONDITIONS if name in request.headers)}

@@ -8,10 +8,11 @@ from quorate.hosts.operations import kv, problems
 from quorate.hosts.operations.call import Call
 from quorate.hosts.operations.json_values import to_json
 from quorate.hosts.server.etag_preconditions import tags_of
+from quorate.hosts.server.request import Request
 from quorate.hosts.server.responses import ok, refuse
 
 
-async def get(http: web.Request, call: Call, request: kv.GetKey) -> web.Response:
+async def get(http: Request, call: Call, request: kv.GetKey) -> web.Response:
     match, none_match = tags_of(http, "If-Match"), tags_of(http, "If-None-Match")
     record = await kv.read(call, request)
     if match and not match.match(record.revision):
@@ -21,7 +22,7 @@ async def get(http: web.Request, call: Call, request: kv.GetKey) -> web.Response
     return ok(to_json(kv.with_source(record, call, request)), headers=_etag(record.revision))
 
 
-async def write(http: web.Request, call: Call, request: kv.PutKey | kv.DeleteKey) -> web.Response:
+async def write(http: Request, call: Call, request: kv.PutKey | kv.DeleteKey) -> web.Response:
     result = await kv.write(call, request, await _conditions(http, call, request))
     if isinstance(result, kv.Conflict):
         return _failed(result)
@@ -29,7 +30,7 @@ async def write(http: web.Request, call: Call, request: kv.PutKey | kv.DeleteKey
 
 
 async def _conditions(
-    http: web.Request, call: Call, request: kv.PutKey | kv.DeleteKey
+    http: Request, call: Call, request: kv.PutKey | kv.DeleteKey
 ) -> kv.Conditions:
     """Combine `?version=`, `?revision=`, `If-Match` and `If-None-Match`, all of which must hold.
 

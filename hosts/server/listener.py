@@ -131,7 +131,7 @@ class HttpConnection(asyncio.Protocol):
         self._handler.resume_writing()
 
 
-def visit_of(request: web.Request) -> HttpConnection | None:
+def visit_of(request: web.BaseRequest) -> HttpConnection | None:
     """Return the connection of a request, or None if it has closed."""
     found: Any = (transport := request.transport) and transport.get_protocol()
     return found if isinstance(found, HttpConnection) else None

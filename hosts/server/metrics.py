@@ -39,6 +39,7 @@ from quorate.hosts.operations.fields import Empty
 from quorate.hosts.operations.json_values import to_json
 from quorate.hosts.server import metric_names
 from quorate.hosts.server.metric_names import Labels, Sample
+from quorate.hosts.server.request import Request
 from quorate.hosts.server.responses import ok
 
 if TYPE_CHECKING:
@@ -103,7 +104,7 @@ class HealthSampler:
             ]
             self._sampled_at = self._host.runtime.clock.monotonic()
 
-    async def close(self, app: web.Application) -> None:
+    async def close(self) -> None:
         """End the survey in progress."""
         await cancel_and_wait(self._surveys)
 
@@ -118,7 +119,7 @@ def help_texts() -> dict[str, str]:
     return {name: text for section in sections.values() for name, text in section.items()}
 
 
-async def statistics(http: web.Request, call: Call, request: Empty) -> web.Response:
+async def statistics(http: Request, call: Call, request: Empty) -> web.Response:
     """Return this host's counters and those of the API, under their internal names."""
     return ok(to_json({**await _statistics_of(call.host), "admin": http.app[COUNTS]()}))
 
@@ -129,7 +130,7 @@ async def _statistics_of(host: Host) -> dict[str, Any]:
     return await host.runtime.queues.gather_for(host.statistics)
 
 
-async def scrape(http: web.Request, call: Call, request: Empty) -> web.Response:
+async def scrape(http: Request, call: Call, request: Empty) -> web.Response:
     """Return this host's statistics in the Prometheus text format."""
     host = call.host
     health = await http.app[HEALTH].samples()

@@ -12,43 +12,42 @@ import asyncio
 import logging
 from collections.abc import Mapping
 from functools import lru_cache, partial
-from typing import Any
+from time import monotonic
+from typing import Any, cast
 from urllib.parse import unquote
 
 from aiohttp import web
-from aiohttp.typedefs import Handler
 
 from quorate.core.errors import Forbidden, OutcomeUnknown, QuorateError, Timeout, Unavailable
+from quorate.core.group.deadlines import Deadlines
+from quorate.core.system.clock import SystemClock
 from quorate.core.wire.address import is_loopback
 from quorate.hosts.node.host import Host
 from quorate.hosts.operations.cluster import admin_address_of
 from quorate.hosts.operations.operation import Operation
 from quorate.hosts.operations.problems import plain, problem
 from quorate.hosts.server import idempotency
-from quorate.hosts.server.audit import FIELDS, TRACE, AuditLog
+from quorate.hosts.server.audit import TRACE, AuditLog
 from quorate.hosts.server.connections import ClientConnections
 from quorate.hosts.server.listener import visit_of
 from quorate.hosts.server.parsing import (
-    BODY,
     CODINGS,
     HOST,
-    TIMEOUT_S,
     coding,
     request_id,
     timeout_s,
     wants_events,
 )
+from quorate.hosts.server.request import Request
 from quorate.hosts.server.response_budget import RESPONSES
 from quorate.hosts.server.responses import refuse
 from quorate.hosts.server.tokens import Tokens
-from quorate.hosts.server.trace_context import traced
+from quorate.hosts.server.trace_context import Handle, traced
 from quorate.hosts.settings.roles import Token, demand
 
 log = logging.getLogger("quorate.admin")
 
 CLIENT_CONNECTIONS: web.AppKey[ClientConnections] = web.AppKey("guests")
-TOKEN: web.RequestKey[Token] = web.RequestKey("token")
-"""The caller's token; absent if unauthenticated. An open API gives an empty one of `admin`."""
 ANYONE = Token(b"", "admin")
 SAFE = frozenset({"GET", "HEAD", "OPTIONS"})
 GRACE_S = 0.5
@@ -67,91 +66,122 @@ def _is_local(host: str) -> bool:
     return is_loopback(without_port(host))
 
 
-def guard(app: web.Application, tokens: Tokens, operations: Mapping[str, Operation]) -> Any:
-    """Return the middleware of `app`. `operations` is keyed by route name."""
-    # A lookup through the request takes three calls.
-    client_connections, responses, trace = app[CLIENT_CONNECTIONS], app[RESPONSES], app[TRACE]
+class Gate:
+    """Routes and checks every request of `app`, and turns errors into responses.
 
-    @web.middleware
-    async def gate(request: web.Request, handler: Handler) -> web.StreamResponse:
-        operation = operations.get(request.match_info.route.name or "")
+    It stands in for the application's own dispatch, which takes a tenth of a request's time.
+    """
+
+    def __init__(self, app: web.Application, tokens: Tokens, operations: Mapping[str, Operation]):
+        """`operations` is keyed by route name."""
+        self._app, self._router, self._tokens = app, app.router, tokens
+        self._operations = {route: operations[route.name or ""] for route in app.router.routes()}
+        self._connections, self._responses = app[CLIENT_CONNECTIONS], app[RESPONSES]
+        self._trace = app[TRACE]
+        self._deadlines = Deadlines(SystemClock(), asyncio.get_running_loop())
+
+    async def handle(self, request: Any) -> web.StreamResponse:
+        """Return the response to a `Request`."""
+        request.app = self._app
+        found = request.match_info = await self._router.resolve(request)
+        if "Expect" in request.headers:
+            await found.expect_handler(request)
+        operation, connections = self._operations.get(found.route), self._connections
         if visit := visit_of(request):  # There is none if the client has already disconnected.
-            client_connections.begin(visit)
+            connections.begin(visit)
         try:
             response = (
-                _stranger(request, tokens, operation, trace)
+                _stranger(request, self._tokens, operation, self._trace)
                 or _unclear(request)
                 or (operation and _not_heeded(request, operation))
-                or await traced(request, partial(attend, request, handler, operation))
+                or await traced(request, partial(self._answer, operation))
             )
         finally:
             if visit:
-                client_connections.end(visit, known=TOKEN in request)
-            if request.body_exists:  # An idle connection keeps its last request.
-                request[BODY] = b""
-                request[FIELDS] = {}
-        if client_connections.is_closing:
+                connections.end(visit, known=request.token is not None)
+            request.body, request.fields = b"", {}  # An idle connection keeps its last request.
+        if connections.is_closing:
             response.force_close()
-        return await responses.send(request, visit, response) if visit else response
+        request.add_headers(response)
+        return await self._responses.send(request, visit, response) if visit else response
 
-    async def attend(
-        request: web.Request, handler: Handler, operation: Operation | None
-    ) -> web.StreamResponse:
-        end: object = "no answer was given"
-        try:
-            response = await answer(request, handler, operation)
-            end = response.status
-            return response
-        finally:
-            if operation and operation.is_audited and trace.count(operation.name):
-                who = "without a token" if tokens.is_open else f"with {request[TOKEN]}"
-                if len(tokens.accepted) == 1 and not request[TOKEN].name:
-                    who = "with the token"
-                trace.log_write(request, who, end)
-
-    async def answer(
-        request: web.Request, handler: Handler, operation: Operation | None
-    ) -> web.StreamResponse:
+    async def _answer(self, operation: Operation | None, request: Request) -> web.StreamResponse:
+        response: web.StreamResponse | None = None
+        handle: Any = request.match_info.handler
         try:
             if operation is None:
-                return await handler(request)
-            serve = partial(handler, request)
+                return await handle(request)
             if operation.compares_requests and (key := request_id(request)) is not None:
-                serve = partial(idempotency.checked, request, operation, handler, key)
-            seconds = request[TIMEOUT_S] = timeout_s(request, operation)
+                handle = partial(idempotency.checked, operation, handle, key)
+            request.timeout_s = timeout_s(request, operation)
             if operation.stream or (operation.events and wants_events(request)):
-                with tokens.streaming(request[TOKEN], partial(_disconnect, request)):
-                    return await serve()
-            async with asyncio.timeout(seconds + GRACE_S):
-                if request.method in SAFE:
-                    return await responses.admit(serve, seconds)
-                path = request.match_info
-                target = path.get("name") or path.get("store") or request.query.get("namespace")
-                with client_connections.writing(operation.name, target):
-                    return await serve()
-        except web.HTTPException as error:
-            return _http_problem(error)
-        except QuorateError as error:
-            return refuse(problem(error, _leader_hint(app[HOST], error)))
-        except TimeoutError:
-            return refuse(problem(_late(request)))
-        except Exception:
-            log.exception("%s %s failed", request.method, request.path)
-            outcome = "not_applied" if request.method in SAFE else "unknown"
-            detail = "an unexpected error on this host; see its log"
-            return refuse(plain(500, "InternalError", detail, outcome=outcome))
+                assert request.token is not None
+                with self._tokens.streaming(request.token, partial(_disconnect, request)):
+                    response = await handle(request)
+            else:
+                response = await self._in_time(operation, request, handle)
+        except Exception as error:
+            response = _refusal(request, error)
+        finally:
+            if operation and operation.is_audited and self._trace.count(operation.name):
+                end = "no answer was given" if response is None else response.status
+                self._trace.log_write(request, _who(request, self._tokens), end)
+        assert response is not None
+        return response
 
-    return gate
+    async def _in_time(
+        self, operation: Operation, request: Request, handle: Handle
+    ) -> web.StreamResponse:
+        """Run a handler until its deadline. All requests share one timer."""
+        request.handling = task = cast("asyncio.Task[Any]", asyncio.current_task())
+        waiting = self._deadlines.add(monotonic() + request.timeout_s + GRACE_S, request)
+        try:
+            if request.method in SAFE:
+                return await self._responses.admit(partial(handle, request), request.timeout_s)
+            path = request.match_info
+            target = path.get("name") or path.get("store")
+            target = target or (request.query.get("namespace") if request.query_string else None)
+            self._connections.begin_write(operation.name, target)
+            try:
+                return await handle(request)
+            finally:
+                self._connections.end_write(operation.name, target)
+        except asyncio.CancelledError:
+            if request.is_late and not task.uncancel():
+                raise TimeoutError from None
+            raise
+        finally:
+            waiting.pop(request, None)
 
 
-def _disconnect(request: web.Request) -> None:
+def _refusal(request: Request, error: Exception) -> web.Response:
+    """Return the problem that describes a handler's error."""
+    if isinstance(error, web.HTTPException):
+        return _http_problem(error)
+    if isinstance(error, QuorateError):
+        return refuse(problem(error, _leader_hint(request.app[HOST], error)))
+    if isinstance(error, TimeoutError):
+        return refuse(problem(_late(request)))
+    log.error("%s %s failed", request.method, request.path, exc_info=error)
+    outcome = "not_applied" if request.method in SAFE else "unknown"
+    detail = "an unexpected error on this host; see its log"
+    return refuse(plain(500, "InternalError", detail, outcome=outcome))
+
+
+def _who(request: Request, tokens: Tokens) -> str:
+    if request.token and not request.token.name and len(tokens.accepted) == 1:
+        return "with the token"
+    return "without a token" if tokens.is_open else f"with {request.token}"
+
+
+def _disconnect(request: Request) -> None:
     if request.transport is not None:
-        request.app[TRACE].refused(request, f"{request[TOKEN]}, which was removed")
+        request.app[TRACE].refused(request, f"{request.token}, which was removed")
         request.transport.abort()
 
 
 def _stranger(
-    request: web.Request, tokens: Tokens, operation: Operation | None, trace: AuditLog
+    request: Request, tokens: Tokens, operation: Operation | None, trace: AuditLog
 ) -> web.Response | None:
     """Check the origin, and the caller's token and role. Return a refusal, or None on success."""
     origin = request.headers.get("Origin")
@@ -166,12 +196,12 @@ def _stranger(
             return refuse(
                 plain(403, "ForeignHost", "without a token only loopback names are served")
             )
-        request[TOKEN] = ANYONE
+        request.token = ANYONE
         return None
     scheme, _, given = request.headers.get("Authorization", "").partition(" ")
     if scheme.lower() == "bearer" and (token := tokens.find(given.strip(" "))):
-        request[TOKEN] = token
-        return _forbidden(request, operation) if operation and not operation.open else None
+        request.token = token
+        return _forbidden(request, operation, token) if operation and not operation.open else None
     if operation and operation.open:
         return None
     trace.refused(request, "a wrong token" if given else "no token")
@@ -179,18 +209,18 @@ def _stranger(
     return refuse(plain(401, "Unauthorized", text), {"WWW-Authenticate": "Bearer"})
 
 
-def _forbidden(request: web.Request, operation: Operation) -> web.Response | None:
+def _forbidden(request: Request, operation: Operation, token: Token) -> web.Response | None:
     """Return a refusal if the caller's role is insufficient (RFC 6750, 3.1), or else None."""
     try:
-        demand(operation.needs, request[TOKEN].role, f"{request.method} {request.path:.100}")
+        demand(operation.needs, token.role, f"{request.method} {request.path:.100}")
     except Forbidden as error:
-        request.app[TRACE].refused(request, str(request[TOKEN]))
+        request.app[TRACE].refused(request, str(token))
         challenge = f'Bearer error="insufficient_scope", scope="{operation.needs}"'
         return refuse(problem(error), {"WWW-Authenticate": challenge})
     return None
 
 
-def _unclear(request: web.Request) -> web.Response | None:
+def _unclear(request: Request) -> web.Response | None:
     """Return a refusal if the URL is ambiguous, or else None."""
     if "#" in request.raw_path:
         return _bad_request("the URL contains a '#': write it as %23")
@@ -201,7 +231,7 @@ def _unclear(request: web.Request) -> web.Response | None:
     return None
 
 
-def _not_heeded(request: web.Request, operation: Operation) -> web.Response | None:
+def _not_heeded(request: Request, operation: Operation) -> web.Response | None:
     """Return a refusal if an unsupported header would change the request's meaning."""
     headers = request.headers
     if coding(request) not in CODINGS:
@@ -225,7 +255,7 @@ def _bad_request(detail: str) -> web.Response:
     return refuse(plain(400, "BadRequest", detail))
 
 
-def _late(request: web.Request) -> QuorateError:
+def _late(request: Request) -> QuorateError:
     kind = Timeout if request.method in SAFE else OutcomeUnknown
     return kind(f"{request.method} {request.path}: no answer by the deadline")
 

@@ -17,6 +17,7 @@ from quorate.core.errors import LimitExceeded, UsageError
 from quorate.hosts.node.host import Host
 from quorate.hosts.operations.fields import Field
 from quorate.hosts.operations.operation import BINARY, EVENTS, Operation
+from quorate.hosts.server.request import Request
 
 TIMEOUT_DEFAULT_S = 5
 TIMEOUT_MAX_S = 3600.0
@@ -34,14 +35,12 @@ CODINGS = ("identity", *WINDOW_BITS)
 HOST: web.AppKey[Host] = web.AppKey("host")
 UPLOADS: web.AppKey[asyncio.Semaphore] = web.AppKey("uploads")
 """Limits how many large bodies are read at once, or slow senders would exhaust the memory."""
-BODY: web.RequestKey[bytes] = web.RequestKey("body")
-TIMEOUT_S: web.RequestKey[float] = web.RequestKey("timeout_s")
-"""The seconds that the request's handler may wait."""
 
 
-def timeout_s(request: web.Request, operation: Operation) -> float:
+def timeout_s(request: Request, operation: Operation) -> float:
     """Return the request's timeout in seconds, from `?timeout=` or `Request-Timeout`."""
-    text = request.query.get("timeout") or request.headers.get("Request-Timeout")
+    in_query = request.query_string and request.query.get("timeout")
+    text = in_query or request.headers.get("Request-Timeout")
     if text is None or not operation.reads_timeout:
         return float(operation.timeout_s or TIMEOUT_DEFAULT_S)
     try:
@@ -55,13 +54,13 @@ def timeout_s(request: web.Request, operation: Operation) -> float:
     return seconds
 
 
-def wants_events(request: web.Request) -> bool:
+def wants_events(request: Request) -> bool:
     """Whether the client asked for server-sent events."""
     accepted = ",".join(request.headers.getall("Accept", ())).lower().replace(" ", "").split(",")
     return any(one.startswith(EVENTS) and not re.search(r";q=0\.?0*$", one) for one in accepted)
 
 
-def is_raw(request: web.Request) -> bool:
+def is_raw(request: Request) -> bool:
     """Whether the body is declared as bytes. A body without a Content-Type is JSON."""
     return request.headers.get("Content-Type", "").lower().startswith(BINARY)
 
@@ -71,7 +70,7 @@ def is_number(text: str) -> bool:
     return text.isascii() and text.isdigit() and len(text) <= 18
 
 
-def request_id(request: web.Request) -> str | None:
+def request_id(request: Request) -> str | None:
     """Return the `Idempotency-Key` header without any quotes, or None if it is absent."""
     text = request.headers.get("Idempotency-Key")
     if text is None:
@@ -79,7 +78,7 @@ def request_id(request: web.Request) -> str | None:
     return text[1:-1] if len(text) > 1 and text[0] == text[-1] == '"' else text
 
 
-def only(request: web.Request, fields: Mapping[str, Field]) -> None:
+def only(request: Request, fields: Mapping[str, Field]) -> None:
     """Reject query parameters other than `fields` and `timeout`, so that typos are noticed.
 
     Only a list may have several values.
@@ -94,7 +93,7 @@ def only(request: web.Request, fields: Mapping[str, Field]) -> None:
             raise UsageError(f"the query parameter {name!r} has two values: give one")
 
 
-def coding(request: web.Request) -> str:
+def coding(request: Request) -> str:
     return ",".join(request.headers.getall("Content-Encoding", ())).lower() or "identity"
 
 
@@ -114,18 +113,24 @@ def _unpacked(data: bytes, coding: str) -> bytes:
     return plain
 
 
-async def body(request: web.Request) -> bytes:
+async def _upload(request: Request) -> bytes:
+    is_large = request.content_length is None or request.content_length > SMALL_BODY_BYTES
+    data = bytearray()
+    async with request.app[UPLOADS] if is_large else nullcontext():
+        while chunk := await request.content.readany():
+            data += chunk
+            _check_size(data)
+    return data.take_bytes()
+
+
+async def body(request: Request) -> bytes:
     """Return the decompressed request body, which may have at most `BODY_BYTES_MAX` bytes."""
     try:
-        if BODY not in request:  # The request's own cache could not be cleared afterwards.
-            size_bytes = request.content_length
-            is_large = request.body_exists and (size_bytes is None or size_bytes > SMALL_BODY_BYTES)
-            data = bytearray()
-            async with request.app[UPLOADS] if is_large else nullcontext():
-                while chunk := await request.content.readany():
-                    data += chunk
-                    _check_size(data)
-            request[BODY] = bytes(data)
-        return _unpacked(request[BODY], coding(request))
+        if request.body is None:  # The request's own cache could not be cleared afterwards.
+            content = request.content
+            # Most bodies arrive with their headers.
+            request.body = content.read_nowait() if content.is_eof() else await _upload(request)
+            _check_size(request.body)
+        return _unpacked(request.body, coding(request))
     except (web.RequestPayloadError, ConnectionError, zlib.error) as error:
         raise UsageError("the body is truncated, or does not match its Content-Encoding") from error

@@ -63,7 +63,7 @@ class ResponseBudget:
         )
 
     async def send(
-        self, request: web.Request, connection: HttpConnection, response: web.StreamResponse
+        self, request: web.BaseRequest, connection: HttpConnection, response: web.StreamResponse
     ) -> web.StreamResponse:
         """Send a long response, and return one without its body for the idle connection to keep."""
         if len(body := _body_of(response)) <= CHUNK_BYTES:

@@ -10,7 +10,6 @@ from aiohttp import web
 
 from quorate.hosts.operations.json_values import encoded
 from quorate.hosts.operations.problems import CONTENT_TYPE, RETRY_AFTER_S
-from quorate.hosts.server.trace_context import NAMED
 
 
 def ok(value: Any, *, status: int = 200, headers: Mapping[str, str] | None = None) -> web.Response:
@@ -22,13 +21,6 @@ def ok(value: Any, *, status: int = 200, headers: Mapping[str, str] | None = Non
         headers=headers,
         content_type="application/json",
     )
-
-
-async def name_server(request: web.Request, response: web.StreamResponse) -> None:
-    """Add the common and the trace headers. `Server` tells the command that request IDs work."""
-    response.headers.update(request.get(NAMED, ()), Server="quorate")
-    response.headers.setdefault("Cache-Control", "no-cache")
-    response.headers["X-Content-Type-Options"] = "nosniff"
 
 
 def refuse(problem: Mapping[str, Any], headers: Mapping[str, str] | None = None) -> web.Response:

@@ -7,7 +7,6 @@ from pkgutil import resolve_name
 from typing import Any, Final, cast
 
 from aiohttp import web
-from aiohttp.typedefs import Handler
 
 from quorate.core.errors import UsageError
 from quorate.core.values.value_checks import JSON_TYPES
@@ -18,8 +17,7 @@ from quorate.hosts.operations.json_values import from_json, parse, parse_field, 
 from quorate.hosts.operations.operation import PARAMETER, Operation
 from quorate.hosts.operations.schemas import schema_of
 from quorate.hosts.server import parsing
-from quorate.hosts.server.audit import FIELDS
-from quorate.hosts.server.middleware import TOKEN
+from quorate.hosts.server.request import Request
 from quorate.hosts.server.responses import ok
 
 SEGMENTS: Final = {"": "[^/]+", "+": r"[\s\S]+"}
@@ -34,20 +32,18 @@ def pattern_of(operation: Operation) -> str:
     return PARAMETER.sub(lambda found: f"{{{found[1]}:{SEGMENTS[found[2]]}}}", operation.path)
 
 
-def handler_of(host: Host, operation: Operation) -> Handler:
+def handler_of(host: Host, operation: Operation) -> Any:
     """Return the aiohttp handler of an operation."""
     own = resolve_name(f"{__package__}.{operation.http}") if operation.http else None
     return partial(_serve, host, operation, own)
 
 
-async def _serve(
-    host: Host, operation: Operation, own: Any, http: web.Request
-) -> web.StreamResponse:
+async def _serve(host: Host, operation: Operation, own: Any, http: Request) -> web.StreamResponse:
     request = await _request(operation, http)
     call = Call(
         host,
-        "read" if operation.open and TOKEN not in http else http[TOKEN].role,
-        http[parsing.TIMEOUT_S],
+        http.token.role if http.token else "read",
+        http.timeout_s,
         parsing.request_id(http),
         lambda: http.transport is not None,
     )
@@ -64,9 +60,9 @@ async def _serve(
     return ok(to_json(body), status=operation.statuses[0], headers=headers)
 
 
-async def _request(operation: Operation, http: web.Request) -> Any:
+async def _request(operation: Operation, http: Request) -> Any:
     """Parse the path, query, headers and body. Raises `UsageError` and `LimitExceeded`."""
-    query = http.query
+    query = http.query if http.query_string else ()
     if query and operation.strict:
         parsing.only(http, operation.fields_in["query"])
     if operation.refuses_body and (await parsing.body(http)).strip() not in (b"", b"{}"):
@@ -93,7 +89,7 @@ async def _request(operation: Operation, http: web.Request) -> Any:
     return operation.request_type(**values)
 
 
-def _from_query(http: web.Request, field: Field) -> Any:
+def _from_query(http: Request, field: Field) -> Any:
     text = http.query[field.name]
     if field.kind == list[str]:
         return http.query.getall(field.name)
@@ -114,7 +110,7 @@ def _from_query(http: web.Request, field: Field) -> Any:
         raise UsageError(f"{field.name}={text!r:.60}: give a number of seconds") from None
 
 
-async def _from_body(http: web.Request, fields: dict[str, Field]) -> dict[str, Any]:
+async def _from_body(http: Request, fields: dict[str, Field]) -> dict[str, Any]:
     """Return the fields of the body's JSON object, by attribute name."""
     text = await parsing.body(http)
     parsed: Any = parse(text) if text else {}
@@ -130,7 +126,7 @@ async def _from_body(http: web.Request, fields: dict[str, Field]) -> dict[str, A
             raise UsageError(f"{name} must be a JSON {' or '.join(kinds)}")
         if kinds and type(item) in (int, float) and abs(item) >= 1 << 63:
             raise UsageError(f"{name} is too large a number")
-    http[FIELDS] = given
+    http.fields = given
     for name, field in fields.items():
         if field.required and (name not in given or (given[name] == "" and field.kind is str)):
             about = f": {field.about[0].lower()}{field.about[1:]}" if field.about else ""

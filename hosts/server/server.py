@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from time import monotonic
 from typing import cast
 
@@ -30,9 +30,10 @@ from quorate.hosts.server.audit import TRACE, AuditLog
 from quorate.hosts.server.connections import ClientConnections
 from quorate.hosts.server.idempotency import FINGERPRINTS, Fingerprints
 from quorate.hosts.server.listener import Listener, bind, descriptors_for
-from quorate.hosts.server.middleware import CLIENT_CONNECTIONS, guard
+from quorate.hosts.server.middleware import CLIENT_CONNECTIONS, Gate
+from quorate.hosts.server.request import Request
 from quorate.hosts.server.response_budget import RESPONSES, ResponseBudget
-from quorate.hosts.server.responses import name_server, ok
+from quorate.hosts.server.responses import ok
 from quorate.hosts.server.routes import handler_of, pattern_of
 from quorate.hosts.server.rpc import endpoint
 from quorate.hosts.server.rpc.heartbeats import Heartbeats
@@ -54,21 +55,18 @@ KEEPALIVE_S = 75.0
 HEADER_BYTES_MAX = 16 << 10
 
 
-async def page(request: web.Request, *_: object) -> web.Response:
+async def page(request: Request, *_: object) -> web.Response:
     """Return the OpenAPI document, generated from the same list as the routes."""
     return ok(openapi.document(OPERATIONS, VERSION))
 
 
 def application(
     host: Host,
-    tokens: Tokens,
     connections_max: int = CONNECTIONS_MAX,
     certificates: Certificates | None = None,
 ) -> web.Application:
-    """Build the application with all routes and the middleware, without opening a socket."""
-    named = {operation.identifier: operation for operation in OPERATIONS}
+    """Build the application with all routes and shared objects. `Gate` serves it."""
     app = web.Application()
-    app.on_response_prepare.append(name_server)
     app[parsing.HOST] = host
     app[RESPONSES] = ResponseBudget()
     app[parsing.UPLOADS] = asyncio.Semaphore(parsing.UPLOADS_MAX)
@@ -80,13 +78,11 @@ def application(
         **trace.statistics(),
         **({} if certificates is None else {"certificates": certificates.status()}),
     }
-    health = app[metrics.HEALTH] = metrics.HealthSampler(host)
-    app.on_cleanup.append(health.close)
+    app[metrics.HEALTH] = metrics.HealthSampler(host)
     app[streams.OPEN] = set()
     app[streams.WATCHES] = set()
     app[endpoint.CLIENTS] = {}
     app[endpoint.HEARTBEATS] = Heartbeats(host)
-    app.middlewares.append(guard(app, tokens, named))
     for operation in OPERATIONS:
         handler, pattern = handler_of(host, operation), pattern_of(operation)
         route = app.router.add_route(operation.method, pattern, handler, name=operation.identifier)
@@ -100,7 +96,7 @@ class AdminServer:
     """A running admin API. `address` has the bound port, and starts with "https://" under TLS."""
 
     host: Host
-    runner: web.AppRunner
+    runner: web.ServerRunner
     app: web.Application
     listener: Listener
     address: str
@@ -162,6 +158,7 @@ class AdminServer:
         for task in list(self.app[streams.OPEN]):
             task.cancel()
         await self.runner.cleanup()
+        await self.app[metrics.HEALTH].close()
         self.app[TRACE].close()
 
     def statistics(self) -> dict[str, object]:
@@ -207,13 +204,12 @@ async def start_server(host: Host, address: str) -> AdminServer:
         )
     tls = None if files is None else ServerTls(cert=files.certificate, key=files.key)
     certificates = None if tls is None else Certificates(tls, host_id="", clock=SystemClock())
-    app = application(host, tokens, descriptors_for(settings.admin_connections_max), certificates)
-    runner = web.AppRunner(
-        app,
+    app = application(host, descriptors_for(settings.admin_connections_max), certificates)
+    server = web.Server(
+        Gate(app, tokens, {operation.identifier: operation for operation in OPERATIONS}).handle,
+        request_factory=partial(Request, loop=asyncio.get_running_loop()),
         access_log=None,
         auto_decompress=False,  # aiohttp accepts truncated gzip; see `parsing.body`.
-        handle_signals=False,
-        shutdown_timeout=SHUTDOWN_S,
         keepalive_timeout=KEEPALIVE_S,
         max_line_size=HEADER_BYTES_MAX,
         max_field_size=HEADER_BYTES_MAX,
@@ -223,10 +219,10 @@ async def start_server(host: Host, address: str) -> AdminServer:
         socks = await bind(name, number)
     except (OSError, UnicodeError) as error:
         raise ConfigError(f"admin address {address!r} cannot be used: {error}") from error
+    runner = web.ServerRunner(server, shutdown_timeout=SHUTDOWN_S)
     await runner.setup()
-    make = cast("Callable[[], asyncio.Protocol]", runner.server)
     context = None if certificates is None else lambda: certificates.server
-    listener = Listener(socks, app[CLIENT_CONNECTIONS], make, app[TRACE].turned_away, context)
+    listener = Listener(socks, app[CLIENT_CONNECTIONS], server, app[TRACE].turned_away, context)
     taken, number = socks[0].getsockname()[:2]
     shown = join(taken, number) if certificates is None else f"https://{join(name, number)}"
     return AdminServer(host, runner, app, listener, shown, certificates, tokens)

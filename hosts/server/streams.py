@@ -27,6 +27,7 @@ from quorate.hosts.operations.topics import WatchTopic, shown
 from quorate.hosts.server.listener import visit_of
 from quorate.hosts.server.middleware import CLIENT_CONNECTIONS
 from quorate.hosts.server.parsing import is_number, wants_events
+from quorate.hosts.server.request import Request
 from quorate.hosts.server.response_budget import RESPONSES
 from quorate.hosts.server.responses import ok
 
@@ -54,7 +55,7 @@ WATCHES: web.AppKey[set[asyncio.Future[None]]] = web.AppKey("watches")
 
 
 async def send_events(
-    request: web.Request, events: AsyncGenerator[bytes], greeting: str, first_id: str = ""
+    request: Request, events: AsyncGenerator[bytes], greeting: str, first_id: str = ""
 ) -> web.StreamResponse:
     """Send `first_id`, then `events` as formatted by `encode_event`. Raises `Overloaded`."""
     async with aclosing(events):
@@ -80,7 +81,7 @@ async def send_events(
             request.app[WATCHES].add(gone)
         try:
             with suppress(ConnectionError):
-                await response.prepare(request)
+                await request.add_headers(response).prepare(request)
                 await response.write(head.encode())
                 await _send(partial(request.app[RESPONSES].write, visit, response), events, gone)
         finally:
@@ -131,7 +132,7 @@ def encode_piece(piece: Any, number: int) -> bytes:
     return encode_event("piece", piece, str(number))
 
 
-def last_number(request: web.Request) -> int:
+def last_number(request: Request) -> int:
     """Return a numeric `Last-Event-ID`, or 0 if it is absent. Raises `UsageError`."""
     last_id = request.headers.get("Last-Event-ID") or "0"
     return _number(last_id, last_id)
@@ -155,9 +156,7 @@ END = object()
 """Marks the end of a stream."""
 
 
-async def call_agent(
-    http: web.Request, call: Call, request: agents.CallAgent
-) -> web.StreamResponse:
+async def call_agent(http: Request, call: Call, request: agents.CallAgent) -> web.StreamResponse:
     if request.tell or not wants_events(http):
         answer = await agents.ask_or_tell(call, request)
         return ok({"answer": to_json(answer)}, status=202 if request.tell else 200)
@@ -200,7 +199,7 @@ async def _events(piece: Any, pieces: AsyncGenerator[Any], after: int) -> AsyncG
 # The HTTP handlers that stream a run's steps and output as server-sent events.
 
 
-async def watch_run(http: web.Request, call: Call, request: FollowRun) -> web.StreamResponse:
+async def watch_run(http: Request, call: Call, request: FollowRun) -> web.StreamResponse:
     after, run = last_number(http), await find(call, request)
 
     async def events() -> AsyncGenerator[bytes]:
@@ -213,7 +212,7 @@ async def watch_run(http: web.Request, call: Call, request: FollowRun) -> web.St
     return await send_events(http, events(), "watching")
 
 
-async def run_output(http: web.Request, call: Call, request: FollowPieces) -> web.StreamResponse:
+async def run_output(http: Request, call: Call, request: FollowPieces) -> web.StreamResponse:
     after, run = last_number(http), await find(call, request)
     stream = run.pieces(after=after, channel=request.channel)
 
@@ -229,7 +228,7 @@ async def run_output(http: web.Request, call: Call, request: FollowPieces) -> we
 # Streams a topic's messages as server-sent events. An event's ID is its cursor.
 
 
-async def watch_topic(http: web.Request, call: Call, request: WatchTopic) -> web.StreamResponse:
+async def watch_topic(http: Request, call: Call, request: WatchTopic) -> web.StreamResponse:
     after = request.last_event or request.after
     if after is None:  # the first event announces the cursor, so the host must know it
         await call.host.runtime.group.read_point("local", call.timeout)
@@ -249,7 +248,7 @@ async def watch_topic(http: web.Request, call: Call, request: WatchTopic) -> web
 
 
 async def _observe(
-    kind: Kind, http: web.Request, call: Call, request: locks.OneClaim
+    kind: Kind, http: Request, call: Call, request: locks.OneClaim
 ) -> web.StreamResponse:
     group, name = call.host.runtime.group, request.name
     first = await locks.current(call, kind, name)
@@ -294,7 +293,7 @@ def resume_point(last_id: str | None, from_revision: int | None) -> tuple[int | 
     return _number(revision, last_id), _number(position, last_id)
 
 
-async def watch_keys(http: web.Request, call: Call, request: WatchKeys) -> web.StreamResponse:
+async def watch_keys(http: Request, call: Call, request: WatchKeys) -> web.StreamResponse:
     start, skip = resume_point(request.last_event_id, request.from_revision)
     if start is None:
         start = (await call.host.runtime.group.read_point("local", call.timeout)).revision + 1
@@ -357,7 +356,7 @@ log = logging.getLogger("quorate.admin")
 SIZE_HEADER = "Quorate-Backup-Bytes"
 
 
-async def send_backup(http: web.Request, call: Call, request: BackupRequest) -> web.StreamResponse:
+async def send_backup(http: Request, call: Call, request: BackupRequest) -> web.StreamResponse:
     call.host.check()
     task = cast("asyncio.Task[Any]", asyncio.current_task())
     streams = http.app[OPEN]  # Cancelled when the server closes.
@@ -371,7 +370,7 @@ async def send_backup(http: web.Request, call: Call, request: BackupRequest) -> 
                     SIZE_HEADER: str(backup.size_bytes),
                 }
             )
-            await response.prepare(http)
+            await http.add_headers(response).prepare(http)
             with suppress(ConnectionError):
                 try:
                     async for data in backup.frames():

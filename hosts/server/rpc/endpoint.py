@@ -33,7 +33,8 @@ from quorate.hosts.node.health.client_registry import ConnectedClient
 from quorate.hosts.operations.call import Call
 from quorate.hosts.operations.fields import Empty
 from quorate.hosts.server.audit import TRACE
-from quorate.hosts.server.middleware import CLIENT_CONNECTIONS, TOKEN
+from quorate.hosts.server.middleware import CLIENT_CONNECTIONS
+from quorate.hosts.server.request import Request
 from quorate.hosts.server.rpc.connection import CallHandler
 from quorate.hosts.server.rpc.heartbeats import Heartbeats
 from quorate.hosts.server.streams import OF_A_CLIENT, OPEN
@@ -51,7 +52,7 @@ CLIENTS: web.AppKey[dict[asyncio.Task[Any], Redirect]] = web.AppKey("clients")
 HEARTBEATS: Final = web.AppKey("heartbeats", Heartbeats)
 
 
-async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamResponse:
+async def serve(request: Request, call: Call, _: Empty) -> web.StreamResponse:
     ws = web.WebSocketResponse(
         protocols=frames.PROTOCOLS,
         max_msg_size=frames.MESSAGE_BYTES_MAX,
@@ -68,7 +69,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
     if len(streams) >= request.app[CLIENT_CONNECTIONS].watches_max:
         raise Overloaded(f"{len(streams)} clients and watches are already connected to this host")
 
-    with_token = f" with {request[TOKEN]}" if request[TOKEN].secret else ""
+    with_token = f" with {request.token}" if request.token and request.token.secret else ""
 
     def audit(name: str, target: Sequence[str], end: str) -> None:
         if end == Forbidden.__name__:
@@ -94,7 +95,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
     is_open = False
     try:
         with suppress(OSError):
-            await ws.prepare(request)
+            await request.add_headers(ws).prepare(request)
             is_open = True
             if request.transport is not None:  # replies then wait where they can be measured
                 prepare(request.transport.get_extra_info("socket"))
@@ -124,7 +125,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
     return ws if is_open else web.Response(status=400)
 
 
-def _route_of(request: web.Request) -> list[Any]:
+def _route_of(request: Request) -> list[Any]:
     return frames.route_of(request.get_extra_info("peername"), request.get_extra_info("sockname"))
 
 
@@ -151,7 +152,7 @@ async def _refuse_first_call(
         await ws.receive()  # the client hangs up when it has read the refusal
 
 
-def _identify(client: ConnectedClient, request: web.Request) -> None:
+def _identify(client: ConnectedClient, request: Request) -> None:
     client_header = request.headers.get(frames.CLIENT_HEADER, "")[:NAME_CHARS_MAX]
     client.release, _, name = client_header.encode(errors="replace").decode().partition(" ")
     client.name = unquote(name)
@@ -159,13 +160,13 @@ def _identify(client: ConnectedClient, request: web.Request) -> None:
     client.address = join(*peer[:2]) if peer else ""
 
 
-async def _send_away(request: web.Request, request_handler: CallHandler, grace_s: float) -> None:
+async def _send_away(request: Request, request_handler: CallHandler, grace_s: float) -> None:
     await request_handler.send_away(grace_s)
     if request.transport is not None:
         request.transport.close()  # Sends the buffered data first.
 
 
-async def _drop_when_silent(request: web.Request, request_handler: CallHandler) -> None:
+async def _drop_when_silent(request: Request, request_handler: CallHandler) -> None:
     """Stands in for aiohttp's receive timeout, which sets a timer for each message."""
     left_s = SILENT_S
     while left_s > 0:

@@ -16,7 +16,6 @@ from quorate.core.errors import UsageError
 from quorate.hosts.cli.api_urls import base, path
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.server.server import OPERATIONS, application
-from quorate.hosts.server.tokens import Tokens
 from tests.hosts.server.real_hosts import (
     contents,
     record_calls,
@@ -76,7 +75,7 @@ def names(seed: int, count: int) -> list[str]:
 
 @pytest.mark.runner(run=asyncio.run)
 async def test_every_name_reaches_the_operation_that_was_asked_for(tmp_path: Path) -> None:
-    app = application(Host("a", data=tmp_path), Tokens({}, {}))
+    app = application(Host("a", data=tmp_path))
     template = make_mocked_request("GET", "/")  # slow to make, so it is cloned
     rng = random.Random(12)
     with_names = [operation for operation in OPERATIONS if "{" in operation.path]
