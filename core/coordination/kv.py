@@ -784,11 +784,13 @@ class KV:
             page = await self._group.read(level, timeout, query, *args)
             rows, more, revision = page
             if MARK in [row[1][:1] for row in rows]:
-                (listed, more, revision), rows = await self._group.large.current(
+                (listed, more, revision), loaded = await self._group.large.current(
                     page, lambda page: large_values.fitting(page[0]), timeout, query, *args
                 )
-                more = more or len(rows) < len(listed)
-            return Page(records_of(rows), rows[-1].key if more else None, revision + 1)
+                rows, more = list(loaded), more or len(loaded) < len(listed)
+            records, last = records_of(rows), rows[-1].key if more else None
+            rows.clear()  # with both kinds of rows, a default page would start a garbage collection
+            return Page(records, last, revision + 1)
 
         return Pages(read, after, limit, "kv.range", is_snapshot=True)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from itertools import chain
 from typing import Any, NamedTuple
 
 from quorate.core.calls.pagination import Page
@@ -100,7 +101,8 @@ def records_of(rows: Sequence[Sequence[Any]]) -> Iterable[Record]:
     """Like `record_of` for each row, without running Python code for each."""
     if not rows:
         return ()
-    keys, data, created_revisions, revisions, versions, leases = zip(*rows, strict=True)
+    fields = [*chain.from_iterable(rows)]  # `zip(*rows)` would start a garbage collection
+    keys, data, created_revisions, revisions, versions, leases = (fields[at::6] for at in range(6))
     values = codec.show_values(data, "key", keys)
     columns = keys, values, versions, revisions, created_revisions, leases
     return map(_new_record, zip(*columns, strict=True))

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 
 import lmdb
@@ -98,7 +99,6 @@ class LmdbReader:
         found: list[Record] = []
         if limit is not None and limit <= 0:
             return found
-        left = -1 if limit is None else limit
         try:
             with self._begin() as transaction, transaction.cursor(db=database) as cursor:
                 if table in self._suspects:
@@ -108,20 +108,17 @@ class LmdbReader:
                     records = cursor.iterprev() if reverse else cursor.iternext()
                 else:
                     return found
-                for key, record in records:
+                for key, record in islice(records, limit):
                     if key < start if reverse else stop is not None and key >= stop:
                         break
-                    value = unseal(seed, key, record)
-                    if value is None:
+                    if (value := unseal(seed, key, record)) is None:
                         raise self._corrupt(table, key)
                     found.append((key, value))
-                    left -= 1
-                    if left == 0:
+                    if (
+                        bytes_max is not None
+                        and (bytes_max := bytes_max - len(key) - len(value)) <= 0
+                    ):
                         break
-                    if bytes_max is not None:
-                        bytes_max -= len(key) + len(value)
-                        if bytes_max <= 0:
-                            break
         except lmdb.Error as error:
             raise self._broken(table, error, start) from error
         except Damage as error:

@@ -53,7 +53,7 @@ from quorate.core.values.value_checks import (
     zone_name,
 )
 
-WRAP_BYTES_MAX: Final = 64 * 1024
+WRAP_BYTES_MAX: Final = 2 << 20
 
 
 class Malformed(UsageError):
@@ -82,7 +82,7 @@ _SEMANTIC: Final = dict.fromkeys(_REFUSED_TAGS, _refuse_tag) | {2: _bounded(1), 
 
 # cbor2 stops after one item without reporting the position. A small input is therefore decoded as
 # the first item of a pair whose second item is a secret marker, which reveals extra or missing
-# bytes. A large input goes through a stream decoder, to avoid the copy.
+# bytes. A large input goes through the slower stream decoder, to avoid the copy.
 _END_VALUE: Final = fresh_random().randbytes(8)
 _END: Final = b"\x48" + _END_VALUE
 

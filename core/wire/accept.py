@@ -70,7 +70,7 @@ class EntryPoint(Protocol):
     def on_inbound_over(self, inbound: Inbound) -> None: ...
     def on_ping(self, peer: str, number: int) -> None: ...
     def on_pong(self, peer: str, number: int) -> None: ...
-    def deliver(self, peer: str, payload: bytes | bytearray) -> None: ...
+    def deliver(self, peer: str, payload: bytes) -> None: ...
     def on_problem(self, peer: str, text: str) -> None: ...
 
 
@@ -149,7 +149,7 @@ class Inbound(asyncio.Protocol):
             shared.counters.malformed += 1
             self.close(Refusal(Code.MALFORMED, str(error)))
 
-    def _before_authentication(self, events: list[tuple[int, bytes | bytearray]]) -> None:
+    def _before_authentication(self, events: list[tuple[int, bytes]]) -> None:
         for kind, payload in events:
             if self.peer:
                 raise ProtocolError(
@@ -177,7 +177,7 @@ class Inbound(asyncio.Protocol):
         self._decoder.restrict(FROM_DIALLER, self._shared.limits.frame_bytes_max)
         self._entry_point.on_inbound(self)
 
-    def _on_control(self, kind: int, payload: bytes | bytearray) -> None:
+    def _on_control(self, kind: int, payload: bytes) -> None:
         if kind == _PING:
             number = number_of(payload)
             self._acks.append(number_frame(Kind.ACK, number))

@@ -53,7 +53,7 @@ FROM_DIALLER: Final = frozenset({Kind.MESSAGE, Kind.CHUNK, Kind.PING, Kind.PONG,
 _MESSAGE: Final = int(Kind.MESSAGE)
 _CHUNK_KIND: Final = int(Kind.CHUNK)
 
-Event = tuple[int, bytes | bytearray]
+Event = tuple[int, bytes]
 """(kind, payload). A chunked message appears as one MESSAGE."""
 
 
@@ -67,7 +67,7 @@ def number_frame(kind: Kind, number: int) -> bytes:
     return HEADER.pack(9, kind) + _NUMBER.pack(number)
 
 
-def number_of(payload: bytes | bytearray) -> int:
+def number_of(payload: bytes) -> int:
     """The number in a PING, PONG or ACK. Raises ProtocolError when it is not 8 bytes."""
     if len(payload) != 8:
         raise ProtocolError(f"a ping, pong or ack has {len(payload)} bytes instead of 8")
@@ -106,14 +106,11 @@ class Decoder:
             rest += data
             if len(rest) < 4 or len(rest) < 4 + self._length(rest, 0):
                 return []
-            buffer: bytes | bytearray = bytes(rest)
-            rest.clear()
-        else:
-            buffer = data
+            data = rest.take_bytes()
         events: list[Event] = []
-        at = self._cut(buffer, events)
-        if at < len(buffer):
-            rest += memoryview(buffer)[at:]
+        at = self._cut(data, events)
+        if at < len(data):
+            rest += memoryview(data)[at:]
         self._offset += at
         return events
 
@@ -131,14 +128,14 @@ class Decoder:
             raise ProtocolError(self._bad_length(length, bytes(buffer[at : at + 5]), at))
         return length
 
-    def _cut(self, buffer: bytes | bytearray, events: list[Event]) -> int:
+    def _cut(self, buffer: bytes, events: list[Event]) -> int:
         """Append the complete frames in `buffer` to `events`, and return the remainder's offset."""
         at, size = 0, len(buffer)
         frame_bytes_max, kinds, unpack = self._frame_bytes_max, self._kinds, _LENGTH.unpack_from
         while size - at >= 4:
             (length,) = unpack(buffer, at)
             if not 0 < length <= frame_bytes_max:
-                raise ProtocolError(self._bad_length(length, bytes(buffer[at : at + 5]), at))
+                raise ProtocolError(self._bad_length(length, buffer[at : at + 5], at))
             end = at + 4 + length
             if size > at + 4 and buffer[at + 4] not in kinds:
                 raise ProtocolError(self._bad_kind(buffer[at + 4], at))
@@ -154,7 +151,7 @@ class Decoder:
             at = end
         return at
 
-    def _join(self, buffer: bytes | bytearray, start: int, end: int) -> bytearray | None:
+    def _join(self, buffer: bytes, start: int, end: int) -> bytes | None:
         where = self._offset + start
         if end - start <= 5:
             raise ProtocolError(f"an empty message chunk at byte {where}")
@@ -184,7 +181,7 @@ class Decoder:
             return None
         del self._parts[message_id]
         self._parts_bytes -= len(part)
-        return part
+        return part.take_bytes()
 
     def _bad_length(self, length: int, head: bytes, at: int) -> str:
         where = f"at byte {self._offset + at}"

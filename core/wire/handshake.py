@@ -141,7 +141,7 @@ class Handshake:
         self._theirs: PeerMetadata | None = None
         """The `about` map that was received, or None if the peer sent none."""
 
-    def on_payload(self, payload: bytes | bytearray) -> list[Effect]:
+    def on_payload(self, payload: bytes) -> list[Effect]:
         """Handle a payload and return its effects. None is valid after `Refusal` or
         `AuthenticatedPeer`.
         """
@@ -315,7 +315,7 @@ def encode_reason(refusal: Refusal) -> bytes:
     return codec.dumps({"code": refusal.code.value, "text": refusal.text[:REASON_CHARS_MAX]})
 
 
-def decode_reason(payload: bytes | bytearray) -> tuple[str, str]:
+def decode_reason(payload: bytes) -> tuple[str, str]:
     """Decode a CLOSE or NOTICE frame into (code, text), sanitising untrusted bytes."""
     try:
         reason = codec.loads(bytes(payload), depth_max=2)
@@ -331,7 +331,7 @@ def decode_reason(payload: bytes | bytearray) -> tuple[str, str]:
 # --- validation of untrusted fields ---------------------------------------------------------------
 
 
-def _read(payload: bytes | bytearray) -> dict[str, Any]:
+def _read(payload: bytes) -> dict[str, Any]:
     try:
         message = codec.loads(bytes(payload), depth_max=2)
     except codec.Malformed as error:

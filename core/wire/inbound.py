@@ -191,7 +191,7 @@ class InboundConnections:
         if state is not None:
             state.link.liveness.on_pong(number, self._shared.clock.monotonic())
 
-    def deliver(self, peer: str, payload: bytes | bytearray) -> None:
+    def deliver(self, peer: str, payload: bytes) -> None:
         """Decode a message and pass it to `on_message`, or raise `ProtocolError`."""
         try:
             message: Any = codec.loads(payload)

@@ -139,7 +139,7 @@ class OutboundConnection(asyncio.Protocol):
             self._shared.counters.malformed += 1
             self.close(Refusal(Code.MALFORMED, str(error)))
 
-    def _after_welcome(self, kind: int, payload: bytes | bytearray) -> None:
+    def _after_welcome(self, kind: int, payload: bytes) -> None:
         if not self._established:
             raise ProtocolError("the peer sent a frame before it was authenticated")
         if kind == Kind.ACK:
@@ -151,7 +151,7 @@ class OutboundConnection(asyncio.Protocol):
         code, text = decode_reason(payload)
         self._link.on_error(f"{self._link.peer} reports: {text} ({code})")
 
-    def _on_handshake(self, payload: bytes | bytearray) -> None:
+    def _on_handshake(self, payload: bytes) -> None:
         for effect in self._handshake.on_payload(payload):
             if isinstance(effect, Send):
                 self.write(frame(Kind.HANDSHAKE, effect.payload))
