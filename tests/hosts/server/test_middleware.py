@@ -178,6 +178,37 @@ async def test_unknown_places_and_methods_are_problems_too(
         assert "GET" in answer.headers["Allow"]
 
 
+async def test_an_upload_that_expects_100_continue_is_stored(
+    host: Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
+    async with asyncio.timeout(5), http.put(f"{url}/v1/kv/k", json=7, expect100=True) as answer:
+        assert answer.status == 200
+    assert await host.kv.get("k") == 7
+
+
+@pytest.mark.parametrize(
+    ("path", "caching"),
+    [
+        ("v1/kv/small", "no-cache"),
+        ("v1/kv/sent-in-chunks", "no-cache"),
+        ("v2/x", "no-cache"),
+        ("v1/watch?prefix=a", "no-store"),
+        ("v1/backup", "no-store"),
+    ],
+)
+async def test_every_kind_of_response_has_the_common_headers(
+    host: Host, http: aiohttp.ClientSession, url: str, /, path: str, caching: str
+) -> None:
+    await host.kv.put("small", 1)
+    await host.kv.put("sent-in-chunks", "x" * 200_000)
+    send = http.post if path == "v1/backup" else http.get
+    async with send(f"{url}/{path}", headers={"X-Correlation-ID": "order-7"}) as answer:
+        assert answer.headers.getall("Server") == ["quorate"]
+        assert answer.headers["X-Content-Type-Options"] == "nosniff"
+        assert answer.headers["Cache-Control"] == caching
+        assert answer.headers["X-Correlation-ID"] == "order-7"
+
+
 def test_every_error_has_a_status_and_keeps_its_outcome() -> None:
     kinds = [
         kind
