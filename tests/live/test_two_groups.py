@@ -9,6 +9,8 @@ import pytest
 
 import quorate
 from quorate import Cluster, Host
+from quorate.core.wire.port_allocator import free_ports
+from quorate.hosts.node.bootstrap import bootstrap
 from tests.scenarios import FAST, run_real
 
 pytestmark = pytest.mark.processes
@@ -52,3 +54,30 @@ async def test_old_hosts_and_restored_ones_never_mix(tmp_path: Path) -> None:
         finally:
             for host in new:
                 await host.stop(hand_over=False)
+
+
+@pytest.mark.runner(run=run_real)
+async def test_a_second_cluster_stops_and_does_not_start_again(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(bootstrap, "LISTEN_S", 0)
+    first, second = (f"127.0.0.1:{port}" for port in free_ports(2))
+
+    def host(folder: str, **settings) -> Host:
+        listen = first if folder[0] == "a" else second
+        return Host(folder[0], data=tmp_path / folder, listen=listen, **FAST, **settings)
+
+    async with host("a") as a, host("b", join=first) as b:
+        await b.ready(60)
+        await b.kill()
+        await a.kill()
+    async with host("a-empty") as a:
+        await a.ready(60)
+        await a.kv.put("written", 1)
+        async with host("b") as b:
+            await asyncio.wait_for(asyncio.gather(a.wait_stopped(), return_exceptions=True), 60)
+            assert "second cluster" in str(a.failure) and b.failure is None
+            await b.kill()
+    with pytest.raises(quorate.WrongDataFolder, match="second cluster"):
+        await host("a-empty").start()
+    (tmp_path / "a-empty/SECOND-CLUSTER").unlink()
+    async with host("a-empty") as a:
+        assert await a.kv.get("written", timeout=60) == 1

@@ -7,7 +7,8 @@ Invariants:
 - A host that finds a peer with a log never creates a second group. It waits to be added. So does a
   host that a peer refuses as unknown.
 - A host without `peers` may be the first host of a grown cluster, and have lost its folder. If it
-  has a fixed port, it first gives that cluster's members the time to dial it.
+  has a fixed port, it first gives that cluster's members the time to dial it. If they are cut off,
+  it cannot tell that from a first start. It creates a group, and stops for good when they return.
 
 `decide` is a pure function, which `Bootstrap` calls again after every change.
 """
@@ -15,23 +16,25 @@ Invariants:
 from __future__ import annotations
 
 import logging
-import os
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from quorate.core.errors import InvariantBroken
+from quorate.core.errors import InvariantBroken, WrongDataFolder
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.raft.journal_records import BASE_INDEX
 from quorate.core.raft.members import Configuration, Member
+from quorate.core.storage.folder import write_durably
 from quorate.core.system.clock import NO_TIMER, Clock, Timer
 from quorate.core.wire import address
 from quorate.core.wire.handshake import Code
 from quorate.core.wire.limits import Lane
 from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.peer_metadata import PeerMetadata
+from quorate.hosts.node.bootstrap.addresses import MEMBER_AT
 from quorate.hosts.node.datadir.diverged import has_quarantined
-from quorate.hosts.node.datadir.folder import DataFolder, latest_configuration
+from quorate.hosts.node.datadir.folder import SECOND_CLUSTER, DataFolder, latest_configuration
 from quorate.hosts.node.logs.reporter import listed
 from quorate.hosts.settings.config import Settings
 
@@ -42,6 +45,8 @@ AHEAD_AFTER_S = 3.0
 """With `found=True`, how long to wait for a host that does not answer."""
 LISTEN_S = 1.5
 """How long a host without `peers` waits to be dialled. Members redial at least once a second."""
+CREATED = "@"
+"""Precedes the time of creation in the ID of a group that one host created without `found`."""
 CHECK_S = 0.25
 REPORT_AFTER_S = 3.0
 """How long a host waits before it logs the reason."""
@@ -121,6 +126,21 @@ def decide(
     return Verdict(folders={**dict.fromkeys(missing, ""), **empty, me: folder})
 
 
+def is_superseded(group: str, about: PeerMetadata) -> bool:
+    """Return whether a lone host's `group` must yield to that of a stranger that has dialled it.
+
+    The stranger's group must be older, and have changed its members, as one that grew from this
+    host has. Its operator must not have forced it with `found`. A group without a time of creation
+    counts as the oldest, and so never yields: a restored or recovered one, for example.
+    """
+    created, theirs = (str(one).partition(CREATED)[2] for one in (group, about["group"]))
+    return (
+        theirs < created
+        and about.get(MEMBER_AT, BASE_INDEX) != BASE_INDEX
+        and not about.get("found")
+    )
+
+
 def _is_empty(about: PeerMetadata) -> bool:
     return bool(about.get("empty")) and isinstance(about.get("folder"), str)
 
@@ -143,9 +163,12 @@ class Bootstrap:
         folder: DataFolder,
         clock: Clock,
         call_later: Callable[[float, Callable[[], None]], Timer],
-        fresh_bytes: Callable[[int], bytes] = os.urandom,
+        fresh_bytes: Callable[[int], bytes],
+        on_fatal: Callable[[BaseException], None],
     ) -> None:
         self._fresh_bytes = fresh_bytes
+        self._on_fatal = on_fatal
+        self._path = folder.path
         self._host_id, self._settings, self._journal = host_id, settings, folder.journal
         self._quarantine = has_quarantined(folder.path)
         self._clock, self._call_later = clock, call_later
@@ -205,11 +228,26 @@ class Bootstrap:
         own, theirs = self._journal.group, about.get("group")
         if not own or not theirs or own == theirs:
             return ""
+        if peer not in self._configuration and is_superseded(own, about):
+            self._yield_to(peer)
         return (
             f"this host belongs to group {own} of the cluster, but host {peer} to group {theirs}: "
             "one of them was restored, recovered or bootstrapped separately; keep both folders "
             "until you know which holds your data"
         )
+
+    def _yield_to(self, peer: str) -> None:
+        """Stop serving, and keep a supervisor from starting this folder again."""
+        marker = self._path / SECOND_CLUSTER
+        text = (
+            f"host {self._host_id!r} created a second cluster: host {peer!r} of an older one "
+            "expects it as a member. To rejoin that cluster, start this host with an empty data "
+            f"folder and `--join`; what was written here stays in {self._path}. To keep this "
+            f"cluster instead, stop the other one, and delete {marker}"
+        )
+        with suppress(OSError):  # the next start is then stopped in the same way
+            write_durably(marker, text.encode(errors="replace"))
+        self._on_fatal(WrongDataFolder(text))
 
     def _about(self, peer: str) -> PeerMetadata | None:
         """Return a peer's handshake fields, or None if it has not connected."""
@@ -385,7 +423,10 @@ class Bootstrap:
 
     def _found(self, folders: Mapping[str, str]) -> None:
         members = [Member(host, at, folder=folders[host]) for host, at in self._peers.items()]
-        self._begin(Configuration.of(members, self._fresh_bytes(8).hex()))
+        group = self._fresh_bytes(8).hex()
+        if len(members) == 1 and not self._settings.found:
+            group += f"{CREATED}{self._clock.wall():014.3f}"
+        self._begin(Configuration.of(members, group))
 
     def _begin(self, configuration: Configuration) -> None:
         """Start the log with the group's first configuration, and offer it to the other hosts."""

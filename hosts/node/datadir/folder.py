@@ -73,6 +73,8 @@ KEPT = "before-recovery"
 """The folder for logs as they were before `quorate recover`."""
 UNFINISHED = "restoring"
 """A marker that exists until `quorate restore` has completed the data folder."""
+SECOND_CLUSTER = "SECOND-CLUSTER"
+"""A marker with the reason why this folder's cluster must not serve; see `bootstrap.py`."""
 COPIED = "this data folder is a copy, and may be older than what it replaced"
 RESTORED = "this data folder is a restored copy (`restored` is set), and may lack recent writes"
 
@@ -108,6 +110,8 @@ class DataFolder:
                 f"{path} is incomplete, because `quorate restore` did not finish: run it again "
                 "with the same folders"
             )
+        if (path / SECOND_CLUSTER).exists():
+            raise WrongDataFolder((path / SECOND_CLUSTER).read_text("utf-8"))
         _require_log(path)
         self.path = path
         self.faults = faults

@@ -138,7 +138,7 @@ class Runtime(Hooks):
         self.reporter = Reporter(host_id, self.host_log, self.clock.monotonic, self.departure)
         later = loop.call_later
         self.bootstrap = Bootstrap(
-            host_id, settings, folder, self.clock, later, dependencies.fresh_bytes
+            host_id, settings, folder, self.clock, later, dependencies.fresh_bytes, on_fatal
         )
         self.own_address = OwnAddress(host_id, settings, folder.path)
         self.on_ticket: Callable[[str, PeerMetadata], Refusal | None] = lambda peer, about: None

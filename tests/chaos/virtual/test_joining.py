@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 
 import pytest
 
-from quorate import ConfigError, Host, RemovedFromCluster, Timeout
+from quorate import ConfigError, Host, RemovedFromCluster, Timeout, WrongDataFolder
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.chaos.virtual.links import VirtualLinks
 from quorate.hosts.node.bootstrap import bootstrap
-from quorate.hosts.node.bootstrap.bootstrap import decide
+from quorate.hosts.node.bootstrap.bootstrap import decide, is_superseded
 from quorate.hosts.node.membership import voters
 from tests.chaos.virtual.support import roles
 
@@ -52,11 +53,57 @@ def test_a_first_host_that_lost_its_folder_returns_to_its_cluster(injected, monk
             machine = cluster.world.machines["a"]
             machine.disk.wipe(machine.rng)
             a = await cluster.restart("a", peers={}, listen="a:1")
-            await a.ready()
-            await asyncio.sleep(3)
-            assert (roles(a), await a.kv.get("kept")) == (("a/", None) if injected else ("abc/", 1))
+            with pytest.raises(WrongDataFolder) if injected else nullcontext():
+                await a.ready()
+                await asyncio.sleep(3)
+                assert (roles(a), await a.kv.get("kept")) == ("abc/", 1)
 
     run(scenario())
+
+
+def test_a_second_cluster_stops_when_the_members_of_the_first_return():
+    async def scenario():
+        async with VirtualCluster.local(1) as cluster:
+            for host_id in "bc":
+                await (await cluster.restart(host_id, peers={}, join="a:1")).ready()
+            await cluster.hosts["a"].kv.put("kept", 1)
+            await asyncio.sleep(3)
+            for host_id in "abc":
+                await cluster.kill(host_id)
+            machine = cluster.world.machines["a"]
+            machine.disk.wipe(machine.rng)
+            a = await cluster.restart("a", peers={}, listen="a:1")
+            await a.ready()
+            await a.kv.put("kept", 2)
+            for host_id in "bc":
+                await cluster.restart(host_id, peers={}, join="a:1")
+            await asyncio.sleep(3)
+            with pytest.raises(WrongDataFolder, match="created a second cluster"):
+                await a.kv.get("kept")
+            assert await cluster.hosts["b"].kv.get("kept") == 1
+            await cluster.kill("a")
+            machine.disk.wipe(machine.rng)
+            a = await cluster.restart("a", peers={}, listen="a:1", join=True)
+            await a.ready()
+            await asyncio.sleep(3)
+            assert (roles(a), await a.kv.get("kept")) == ("abc/", 1)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("own", "theirs", "yields"),
+    [
+        ("x@2", {}, True),
+        ("x@2", {"group": "y"}, True),
+        ("x@0", {}, False),  # the first folder is back, and a joiner of the second cluster dials
+        ("x", {}, False),  # restored or recovered
+        ("x@2", {"member_at": 1}, False),  # a lone host that has this one in its `peers`
+        ("x@2", {"found": 1}, False),
+    ],
+)
+def test_only_a_lone_hosts_younger_group_yields(own, theirs, yields):
+    assert is_superseded(own, {"group": "y@1", "member_at": 9, "found": 0} | theirs) == yields
 
 
 @pytest.mark.parametrize("code", ["unknown", "cluster", "authentication", "wrong_host"])
