@@ -37,6 +37,7 @@ Names are imported on first use, so `import quorate` does not load LMDB or the R
 from __future__ import annotations
 
 from importlib import import_module
+from os import environ
 from typing import TYPE_CHECKING, Any
 
 from quorate.core.version import VERSION as __version__
@@ -500,3 +501,8 @@ def __dir__() -> list[str]:
 
     # help() would import every name, and print its documentation after the overview.
     return [] if is_called_by("pydoc") else __all__
+
+
+# Here, and not in a startup hook, which `python -I` would skip on its way to the real cluster.
+if "QUORATE_EXPERIMENT" in environ:
+    import_module("quorate.chaos.experiment.attach").attach()

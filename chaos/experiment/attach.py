@@ -50,7 +50,7 @@ class _ProgramWorker(worker.ExperimentWorker):
 
 
 def attach() -> None:
-    """Patch `connect` and `Host` in this process, before the program imports them."""
+    """Patch `connect` and `Host` in this process. `import quorate` calls this in an experiment."""
     settings: dict[str, Any] = json.loads(os.environ[SETTINGS_VARIABLE])
     if settings["plant"]:
         from quorate.chaos.mutants.catalogue import apply

@@ -19,7 +19,6 @@ from quorate.chaos.process.child import Child
 from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.port_allocator import free_ports
 
-STARTUP: Final = Path(__file__).with_name("startup")
 CONNECT_S: Final = 10.0
 POLL_S: Final = 0.02
 
@@ -60,7 +59,7 @@ class ProgramCluster(LabCluster):
             first = self._experiment.clients.index(host) % len(admins)
             settings = {"admins": ",".join(admins[first:] + admins[:first]), "plant": self._mutant}
         settings["connects"] = str(self._connects(host))
-        paths = [str(STARTUP), program.env.get("PYTHONPATH"), child_environment()["PYTHONPATH"]]
+        paths = [program.env.get("PYTHONPATH"), child_environment()["PYTHONPATH"]]
         env: dict[str, Any] = {
             **program.env,
             **self._environment(host),

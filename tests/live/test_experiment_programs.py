@@ -17,15 +17,18 @@ from tests.tidy.source import ROOT
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("chaos")]
 
 SERVER = """
-import time, quorate.sync
+import quorate.sync
 from quorate import chaos
 
 print("an unfinished line", end="", flush=True)
 with quorate.sync.Host("own", data="own-data", listen="127.0.0.1:0") as host:
     print("serves as", host.id, flush=True)
     chaos.record("started")
+    host.ready()
+    config = host.kv.follow("x", timeout=30)
     while True:
-        time.sleep(1)
+        chaos.record("x", seen=config.get("x"))
+        config.changed()
 """
 CLIENT = """
 import asyncio, time, quorate
@@ -35,7 +38,8 @@ async def main():
     async with quorate.connect("127.0.0.1:1", token="own", timeout=30, silence=30) as cluster:
         while True:
             began = time.monotonic()
-            await cluster.kv.put("x", 1)
+            await cluster.kv.put("x", began)
+            chaos.record("x", sent=began)
             chaos.record("put", token=1, took=time.monotonic() - began)
             await asyncio.sleep(0.02)
 
@@ -76,15 +80,20 @@ def test_faults_reach_a_host_and_a_client_behind_launchers(tmp_path: Path) -> No
     ]
     file = write(
         tmp_path,
-        '[clients]\nw = ["sh", "-c", "python client.py; true"]\n[[operations]]\nwrite = "strong"',
-        command=["sh", "-c", "python server.py; true"],
+        '[clients]\nw = ["sh", "-c", "python -I client.py; :"]\n[[operations]]\nwrite = "strong"',
+        command=["sh", "-c", "python -E server.py; true"],
         hosts=1,
         duration="7.1 s",
         timeline=timeline,
-        expect=["no acknowledged write is lost", "put has at most one holder"],
+        expect=[
+            "no acknowledged write is lost",
+            "put has at most one holder",
+            "configuration x arrives within 3 s",
+        ],
     )
     done = run(file)
     assert done.returncode == 0, done.stdout + done.stderr
+    assert "only a recorded `seen`" in " ".join(done.stdout.split())
     folder = tmp_path / "runs/latest"
     records = read_records(folder, json.loads((folder / "run.json").read_text())["zero_s"])
     puts = [record for record in records if record.name == "put"]
