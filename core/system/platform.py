@@ -28,6 +28,8 @@ if TYPE_CHECKING or sys.platform != "win32":
 
 CAN_HOST: Final[bool] = sys.platform != "win32"
 """Whether a host can run here. Its storage needs POSIX file locks and directory syncs."""
+HAS_POSIX_SIGNALS: Final[bool] = sys.platform != "win32"
+"""Whether a process can handle SIGTERM, and can signal a process group."""
 
 # --- clocks ---------------------------------------------------------------------------------------
 
@@ -202,10 +204,10 @@ def after_fork(callback: Callable[[], object]) -> None:
         os.register_at_fork(after_in_child=callback)
 
 
-def before_fork(callback: Callable[[], object]) -> None:
-    """Call `callback` in the parent before every fork. Windows has no fork."""
+def before_fork(callback: Callable[[], object], then: Callable[[], object] = lambda: None) -> None:
+    """In the parent, call `callback` before every fork and `then` after it. Windows has no fork."""
     if sys.platform != "win32":
-        os.register_at_fork(before=callback)
+        os.register_at_fork(before=callback, after_in_parent=then)
 
 
 def is_shared_by_fork(selector: object) -> bool:

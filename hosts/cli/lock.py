@@ -20,8 +20,9 @@ from typing import Final
 from quorate.core.coordination.lease_validity import margin_s
 from quorate.core.coordination.locks import Lock
 from quorate.core.errors import LockLost, UsageError
+from quorate.core.system import platform
 from quorate.core.system.tasks import start_task
-from quorate.hosts.client.client import connect
+from quorate.hosts.client.client import connect  # tidy-ok: a client renews the lease
 from quorate.hosts.operations.formatting.escaping import echo, line
 
 TTL_S: Final = 10.0
@@ -39,7 +40,7 @@ While it lives, the group's ID cannot be reused."""
 
 async def run(args: argparse.Namespace, address: str, token: str | None, ca: str | None) -> int:
     """Return the command's exit status. Raises the errors of `connect` and `Lock.acquire`."""
-    if not hasattr(os, "killpg"):
+    if not platform.HAS_POSIX_SIGNALS:
         raise UsageError("quorate lock needs process groups, which Windows lacks")
     ttl_s = TTL_S if args.ttl is None else args.ttl
     hosts = ",".join(address.replace(",", " ").split())

@@ -1,14 +1,18 @@
 """Lets workers finish or hand back their jobs before SIGTERM ends the process.
 
 The handler is installed only in place of the default action, and it ends with that action.
+Python lets only the main thread install a handler. Another thread uses `faulthandler` as a relay:
+at the signal, that writes a traceback to a socket, which wakes a thread of this module.
 """
 
 from __future__ import annotations
 
 import _thread
 import asyncio
+import faulthandler
 import os
 import signal
+import socket
 from collections.abc import Coroutine
 from concurrent.futures import Future, wait
 from contextlib import suppress
@@ -33,6 +37,8 @@ class Drainable(Protocol):
 
 
 _protected: Final = WeakKeyDictionary[Drainable, asyncio.AbstractEventLoop]()
+_relays: Final[list[socket.socket]] = []
+"""The socket to which `faulthandler` writes. Threads that start together may each add one."""
 
 
 def protect(workers: Drainable) -> None:
@@ -64,21 +70,50 @@ def busy() -> list[tuple[Drainable, asyncio.AbstractEventLoop]]:
 
 
 def install() -> None:
-    """Handle SIGTERM, unless the program does. Outside the main thread this does nothing."""
-    if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
-        with suppress(ValueError):
-            signal.signal(signal.SIGTERM, _on_sigterm)
+    """Handle SIGTERM, unless the program does."""
+    if signal.getsignal(signal.SIGTERM) != signal.SIG_DFL:
+        return
+    try:
+        signal.signal(signal.SIGTERM, _on_sigterm)
+    except ValueError:
+        if _protected and not _relays and platform.HAS_POSIX_SIGNALS:
+            reader, writer = socket.socketpair()
+            _relays.append(writer)
+            faulthandler.unregister(signal.SIGTERM)  # a handler may have displaced an earlier relay
+            faulthandler.register(signal.SIGTERM, writer, all_threads=False)
+            _thread.start_new_thread(_relay, (reader,))
+
+
+def _relay(reader: socket.socket) -> None:
+    with reader:
+        reader.setblocking(True)  # whatever the program's default timeout
+        if reader.recv(1):
+            _drain_and_end()
+
+
+def _close_relays() -> None:
+    # This restores the default action, so it must not follow a handler that was installed later.
+    if _relays and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+        faulthandler.unregister(signal.SIGTERM)
+    with suppress(IndexError):  # another thread may be closing them too
+        while True:
+            _relays.pop().close()
 
 
 def _uninstall() -> None:
     if signal.getsignal(signal.SIGTERM) is _on_sigterm:
         with suppress(ValueError):
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    _close_relays()
 
 
 def _on_sigterm(*_: object) -> None:
-    if signal.getsignal(signal.SIGTERM) is not _on_sigterm:
-        return  # the program's own handler calls the previous one, and decides when to exit
+    # The program's own handler may call the previous one, but decides itself when to exit.
+    if signal.getsignal(signal.SIGTERM) is _on_sigterm:
+        _drain_and_end()
+
+
+def _drain_and_end() -> None:
     _uninstall()  # a second SIGTERM ends the process at once
     found = [(one, loop) for one, loop in busy() if loop.is_running()]
     drains = [asyncio.run_coroutine_threadsafe(one.drain(), loop) for one, loop in found]
@@ -101,3 +136,5 @@ def _after_fork() -> None:
 
 
 platform.after_fork(_after_fork)
+# A child would relay its own early SIGTERM to this process.
+platform.before_fork(_close_relays, lambda: _protected and install())

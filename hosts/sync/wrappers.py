@@ -77,7 +77,7 @@ class Handle:
         given = [_facades_of(one, depth=0) for one in args]
         named = {key: _facades_of(one) for key, one in kwargs.items()}
         if name in DRAINED and own_bases(facade.__class__) & {"Queue", "TopicWatch", "Client"}:
-            sigterm.install()  # the loop's thread cannot install signal handlers
+            sigterm.install()  # the loop's thread could only install a relay
         if name in TAKE_WORK:
             given = [in_threads(one) for one in given]
             for key in named.keys() & {"check", "fn", "function"}:

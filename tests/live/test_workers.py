@@ -383,7 +383,7 @@ async def test_an_http_take_counts_once_it_is_confirmed():
 
 
 HANDLERS = """
-import asyncio, signal, sys, time
+import asyncio, signal, sys, threading, time
 import quorate, quorate.sync
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
@@ -435,6 +435,38 @@ async def test_a_signal_finishes_or_hands_back_jobs(program, number, code):
                 worker.kill()
         found = {job.id: (job.status, job.attempts) for job in await queue.list()}
         assert found == {"1": ("done", 0), "600": ("waiting", 0)}
+
+
+SHARDS_IN_A_THREAD = """
+import os, signal, sys, threading, time
+import quorate.sync
+
+def work(shard, stop):
+    started.set()
+    stop.wait()
+    print("handed over", flush=True)
+
+started = threading.Event()
+client = quorate.sync.connect(sys.argv[1], timeout=60, silence=60)
+threading.Thread(target=lambda: client.shards("s", 1, work, ttl=600), daemon=True).start()
+started.wait()
+if not (child := os.fork()):
+    os.kill(os.getpid(), signal.SIGTERM)  # which must not reach the parent
+    os._exit(0)
+print(os.waitpid(child, 0)[1], flush=True)
+os.kill(os.getpid(), signal.SIGTERM)
+time.sleep(60)
+"""
+
+
+@scenario
+async def test_sigterm_hands_over_the_shards_of_another_thread():
+    async with hosts() as cluster:
+        command = sys.executable, "-c", SHARDS_IN_A_THREAD, ports(cluster)
+        member = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
+        assert (await member.communicate())[0] == b"15\nhanded over\n"
+        assert member.returncode == -signal.SIGTERM
+        assert (await cluster.hosts["a"].request("shards.list"))["groups"] == []
 
 
 @scenario

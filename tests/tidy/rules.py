@@ -26,7 +26,7 @@ FLOORS = {
     ),
     "hosts": (
         *("settings user_code", "agents", "runs", "queues topics", "api", "node"),
-        *("operations testing", "client", "cli server sync", "adapters", "ai"),
+        *("operations testing", "client cli", "server sync", "adapters", "ai"),
     ),
     "hosts/agents": (
         *("model", "directory state", "activation", "messaging placement"),
