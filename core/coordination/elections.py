@@ -17,7 +17,7 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.wait_queue import proclaimed
 from quorate.core.group.watch import as_type
-from quorate.core.machine import commands, results, shards
+from quorate.core.machine import argument_checks, commands, results
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 from quorate.core.values import codec
@@ -143,7 +143,7 @@ class Election:
             UsageError: `value` cannot be encoded, `holder` is invalid, or the name begins
                 with "quorate.shards/".
         """
-        shards.refuse_reserved(self.name)
+        argument_checks.election(self.name)
         encoded = b"" if value is None else codec.encode_value(value)
         return Leadership(
             self._claims,

@@ -9,6 +9,9 @@ from quorate.core.machine import limits
 
 KEY_BYTES_MAX: Final = limits.KEY_BYTES_MAX
 IDS_MAX: Final = limits.IDS_MAX
+SHARDS_PREFIX: Final = "quorate.shards/"
+SHARD_SEPARATOR: Final = "#"
+"""The parts of the names of the elections that `shards.py` uses."""
 
 
 def text(what: str, value: Any, bytes_max: int, bytes_min: int = 1) -> None:
@@ -34,6 +37,13 @@ def namespace(value: Any) -> None:
 
 def name(value: Any, what: str = "name") -> None:
     text(what, value, KEY_BYTES_MAX)
+
+
+def election(value: Any) -> None:
+    """Check the name of an election in which a program campaigns."""
+    name(value)
+    if value.startswith(SHARDS_PREFIX):
+        raise UsageError(f"the election {value!r:.60} is quorate's own: use another name")
 
 
 def octets(what: str, value: Any, bytes_max: int) -> None:

@@ -14,6 +14,7 @@ from typing import Any, Final
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine import limits, ops
 from quorate.core.machine.agents.agent_checks import AGENT_CHECKS
+from quorate.core.machine.argument_checks import SHARD_SEPARATOR
 from quorate.core.machine.argument_checks import integer as _int
 from quorate.core.machine.argument_checks import name as _name
 from quorate.core.machine.argument_checks import namespace as _namespace
@@ -22,7 +23,6 @@ from quorate.core.machine.argument_checks import text as _text
 from quorate.core.machine.jobs.job_commands import JOB_CHECKS, check_id, check_queue
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.lease_attachments import REVOKED
-from quorate.core.machine.shards import SEPARATOR
 
 Check = Callable[[Sequence[Any]], None]
 
@@ -269,8 +269,8 @@ def _proclaim(command: Sequence[Any]) -> None:
 def _shards_exchange(command: Sequence[Any]) -> None:
     _, _, name, count, lease, owner, released, stays = command
     _text("name", name, limits.SHARDS_NAME_BYTES_MAX)
-    if SEPARATOR in name:
-        raise UsageError(f"the name {name!r:.60} must not contain {SEPARATOR!r}")
+    if SHARD_SEPARATOR in name:
+        raise UsageError(f"the name {name!r:.60} must not contain {SHARD_SEPARATOR!r}")
     _int("number of shards", count, 1, limits.SHARDS_MAX)
     _acquire((0, 0, name, lease, owner, b"", stays))
     _int("number of released shards", len(released), 0, limits.SHARDS_MAX)

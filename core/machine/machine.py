@@ -47,7 +47,6 @@ from quorate.core.machine.results import (
     Result,
 )
 from quorate.core.machine.sessions import ClosedSessionResults, Session, Sessions, when_unknown
-from quorate.core.machine.shards import ShardTable
 from quorate.core.machine.store import ELECTIONS, LOCKS, META, Store
 from quorate.core.machine.timekeeping import Timekeeping
 from quorate.core.machine.timestamped_records import TimestampedRecords
@@ -158,6 +157,8 @@ class Machine(MachineReads):
         self._agent_commit = AgentCommit(fx, hung, rows, self._stamped, self.large_value)
 
     def _handler_table(self) -> dict[int, Callable[[list[Any]], Result]]:
+        from quorate.core.machine.shards import ShardTable  # a client builds no machine
+
         return {
             ops.OPEN_SESSION: self._reopen_session,
             ops.CLOSE_SESSION: self._close_session,

@@ -1,6 +1,6 @@
 """Divides numbered shards among the members of a group. A singleton is a group with one shard.
 
-The members queue in the election `PREFIX name#`, and shard 7 is the election `PREFIX name#7`. So
+The members queue in the election `quorate.shards/NAME#`, and shard 7 is `quorate.shards/NAME#7`. So
 leases end them, and fences check them, like any other claim. Each claim's value is the count.
 
 Invariant: the oldest members have the larger quotas. A join therefore raises no other member's
@@ -13,8 +13,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final
 
-from quorate.core.errors import UsageError
-from quorate.core.machine import argument_checks
+from quorate.core.machine.argument_checks import SHARD_SEPARATOR, SHARDS_PREFIX
 from quorate.core.machine.lease_attachments import ELECTION, Attachments
 from quorate.core.machine.locks import LockTable
 from quorate.core.machine.results import LEASE_EXPIRED, Result, failed, is_failed
@@ -22,21 +21,12 @@ from quorate.core.machine.store import ELECTIONS, prefix_stop
 from quorate.core.machine.write_batch import WriteBatch
 from quorate.core.values import codec
 
-PREFIX: Final = "quorate.shards/"
-SEPARATOR: Final = "#"
 OTHER_COUNT: Final = "other_count"
 
 
 def members_key(name: str) -> str:
     """Return the election of a group's members, with which those of its shards begin."""
-    return f"{PREFIX}{name}{SEPARATOR}"
-
-
-def refuse_reserved(election: str) -> None:
-    """Raise `UsageError` for an election of a group, in which programs must not campaign."""
-    argument_checks.name(election)
-    if election.startswith(PREFIX):
-        raise UsageError(f"the election {election!r:.60} is quorate's own: use another name")
+    return f"{SHARDS_PREFIX}{name}{SHARD_SEPARATOR}"
 
 
 @dataclass(eq=False, repr=False, slots=True)

@@ -67,13 +67,13 @@ class Holding(Granted):
 
 def _lease(call: Call, kind: Kind, request: Acquire | Release) -> int:
     """Return the request's lease, if the caller's role may use that lease and that name."""
-    from quorate.core.machine import argument_checks, shards
+    from quorate.core.machine import argument_checks
     from quorate.hosts.node.disk_space import compaction
     from quorate.hosts.settings.roles import demand
 
     argument_checks.name(request.name)
     if kind == "election":
-        shards.refuse_reserved(request.name)
+        argument_checks.election(request.name)
     if (kind, request.name) == ("lock", compaction.LOCK):
         demand("operate", call.role, f"the lock {compaction.LOCK!r}")
     return lease_id(call, request.lease)

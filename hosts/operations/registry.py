@@ -339,10 +339,10 @@ async def list_elections(call: Call, request: ListClaims) -> dict[str, Any]:
     These are the elections of applications, not those of Raft, singletons or shards. The list is
     this host's copy, which may be stale.
     """
-    from quorate.core.machine.shards import PREFIX
+    from quorate.core.machine.argument_checks import SHARDS_PREFIX
 
     read = partial(call.host.runtime.group.machine.elections, limit=request.limit + 1)
-    found = [one for one in read(request.prefix, after=request.after) if one.name < PREFIX]
-    found += read(request.prefix, after=max(request.after, f"{PREFIX}\U0010ffff"))
+    found = [one for one in read(request.prefix, after=request.after) if one.name < SHARDS_PREFIX]
+    found += read(request.prefix, after=max(request.after, f"{SHARDS_PREFIX}\U0010ffff"))
     rows = (_election(one) | _claimants(call, request, one) for one in found)
     return first_of("elections", rows, request.limit)

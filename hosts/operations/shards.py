@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Iterator
+from string import digits
 from typing import TYPE_CHECKING, Annotated, Any
 
 from msgspec import Struct
@@ -15,6 +17,7 @@ from quorate.hosts.operations.pagination import Page, first_of
 
 if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine
+    from quorate.core.machine.records import ElectionRecord
 
 SECTION = "Keys, names and locks"
 
@@ -41,31 +44,38 @@ class ShardGroups(Page):
 
 
 def _groups(machine: Machine, after: str) -> Iterator[dict[str, Any]]:
+    from quorate.core.machine.argument_checks import SHARD_SEPARATOR, SHARDS_PREFIX
     from quorate.core.machine.limits import SHARDS_MAX
-    from quorate.core.machine.locks import decode_owner
-    from quorate.core.machine.shards import PREFIX, SEPARATOR, members_key
+    from quorate.core.machine.shards import members_key
     from quorate.core.values import codec
 
-    cursor = after and f"{members_key(after)}:"  # a colon follows the digits of all shards
-    while first := machine.elections(PREFIX, after=cursor, limit=1):
-        after = first[0].name.removeprefix(PREFIX).partition(SEPARATOR)[0]
+    def end_of(name: str) -> str:
+        return f"{members_key(name)}:"  # a colon follows the digits of all shards
+
+    cursor = after and end_of(after)
+    while found := machine.elections(SHARDS_PREFIX, after=cursor, limit=1):
+        cursor = found[0].name
+        name, separator, number = cursor.removeprefix(SHARDS_PREFIX).partition(SHARD_SEPARATOR)
+        count = codec.show_value(found[0].value, "the count of", name)
         # An earlier release let programs use any name with this prefix.
-        cursor = first[0].name
-        if not cursor.removeprefix(members_key(after)).isdecimal() and cursor != members_key(after):
-            continue
-        cursor = max(cursor, f"{members_key(after)}:")
-        members: dict[int, dict[str, Any]] = {}
-        for record in machine.elections(members_key(after), limit=SHARDS_MAX + 1):
-            for lease, owner, _ in ((record.lease, record.owner, b""), *record.candidates):
-                name = decode_owner(owner)[2]
-                members.setdefault(lease, {"name": name, "lease": str(lease), "shards": []})
-            if (number := record.name.rpartition(SEPARATOR)[2]).isdecimal():
-                members[record.lease]["shards"].append(int(number))
-        for member in members.values():
-            member["shards"].sort()
-        count = codec.show_value(first[0].value, "the count of", after)
-        if type(count) is int:
-            yield {"name": after, "count": count, "members": list(members.values())}
+        if separator and not number.strip(digits) and type(count) is int:
+            records = machine.elections(members_key(name), limit=SHARDS_MAX + 1)
+            yield {"name": name, "count": count, "members": _members(records)}
+            cursor = end_of(name)
+
+
+def _members(records: list[ElectionRecord]) -> list[dict[str, Any]]:
+    from quorate.core.machine.argument_checks import SHARD_SEPARATOR
+    from quorate.core.machine.locks import decode_owner
+
+    members: dict[int, dict[str, Any]] = {}
+    for record in records:
+        for lease, owner, _ in ((record.lease, record.owner, b""), *record.candidates):
+            name = decode_owner(owner)[2]
+            members.setdefault(lease, {"name": name, "lease": str(lease), "shards": []})
+        if (number := record.name.rpartition(SHARD_SEPARATOR)[2]).isdecimal():
+            insort(members[record.lease]["shards"], int(number))
+    return list(members.values())
 
 
 @Operation(

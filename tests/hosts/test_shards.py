@@ -110,7 +110,7 @@ def test_the_elections_of_groups_are_reserved_and_older_ones_are_skipped(monkeyp
     async def scenario(cluster, a, b, c):
         with pytest.raises(quorate.UsageError, match="quorate's own"):
             a.election("quorate.shards/fleet#0").campaign()
-        monkeypatch.setattr("quorate.core.machine.shards.refuse_reserved", lambda _: None)
+        monkeypatch.setattr("quorate.core.machine.argument_checks.election", lambda _: None)
         async with AsyncExitStack() as campaigns:
             for name in ("", "#", "a", "a#leader", "a#\N{ARABIC-INDIC DIGIT THREE}", "z#z"):
                 await campaigns.enter_async_context(
