@@ -8,6 +8,7 @@ copy is dropped.
 from __future__ import annotations
 
 import asyncio
+import math
 import threading
 import weakref
 from asyncio.events import _get_running_loop
@@ -42,7 +43,7 @@ from quorate.core.values.typed import V
 PAGE_KEYS: Final = 1000
 AGAIN_S: Final = 0.5
 CONFIRM_S: Final = 2.0
-"""How often a copy asks the group for its revision, which shows how old the copy is."""
+"""How often a host or client asks for the group's revision, which shows how old its copies are."""
 LAST_KEY: Final = "\U0010ffff"
 ReadPage = Callable[[str, int], Awaitable[Page[Any]]]
 """Takes (after, limit). Each row is a tuple that begins with a key and its value."""
@@ -52,6 +53,18 @@ class _Encoded(NamedTuple):
     """A list or dict. Decoding it for each reader is much faster than `deepcopy`."""
 
     data: bytes
+
+
+class _LatestRead:
+    """The linearizable read that the copies of one host or client share to know their age."""
+
+    def __init__(self) -> None:
+        self.turn = asyncio.Lock()
+        self.began = -math.inf
+        self.cursor = 0
+
+
+_latest_reads: Final = weakref.WeakKeyDictionary[GroupTransport, _LatestRead]()
 
 
 class _Keeper:
@@ -102,11 +115,19 @@ class _Keeper:
 
     async def confirm(self) -> None:
         """Advance `current_at` whenever the copy has reached a revision of a linearizable read."""
+        latest = _latest_reads.setdefault(self.transport, _LatestRead())
+        now = self.transport.clock.monotonic
         while True:
-            await asyncio.sleep(CONFIRM_S)
-            began = self.transport.clock.monotonic()
+            # The copies wake together, because they count from the same read.
+            due_in_s = self.current_at + CONFIRM_S - now()
+            await asyncio.sleep(due_in_s if due_in_s > 0 else CONFIRM_S)
             with suppress(QuorateError), attempting(Attempt()):
-                wanted = (await self._read(LAST_KEY, 1)).cursor
+                async with latest.turn:
+                    if latest.began <= self.current_at:
+                        began = now()
+                        latest.cursor = (await self._read(LAST_KEY, 1)).cursor
+                        latest.began = began
+                began, wanted = latest.began, latest.cursor
                 while self.current_at < began:
                     if (self._idle_watch or self).cursor >= wanted:
                         self.current_at = began

@@ -64,6 +64,21 @@ async def test_the_age_grows_only_during_an_outage(cluster, a, b, c):
 
 
 @on_three
+async def test_the_copies_of_a_host_share_their_reads(cluster, a, b, c):
+    copies, reads = [await a.registry.follow("svc/")], []
+    for number in range(20):
+        copies.append(await a.kv.follow(f"config/{number}"))
+        await pause(number % 2 * 0.3)
+    read_range = a.kv.range
+    a.kv.range = lambda *args, **options: reads.append(1) or read_range(*args, **options)
+    copies.pop(0).close()
+    for _ in range(20):
+        await pause(1)
+        assert max(copy.age for copy in copies) < 3
+    assert 9 <= len(reads) <= 11
+
+
+@on_three
 async def test_a_name_is_listed_only_while_its_check_passes(cluster, a, b, c):
     state = {"do": lambda: False}
 

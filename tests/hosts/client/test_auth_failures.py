@@ -112,14 +112,18 @@ async def test_a_followed_mapping_resumes_when_the_token_is_accepted_again(monke
         quorate.connect(ports(cluster), token=TOKEN, **PATIENT) as client,
     ):
         config = await client.kv.follow()
+        changed = asyncio.ensure_future(config.changed())
         await restart(cluster, admin_token="new" * 8)
         await until(lambda: read() == "rejected")
+        with pytest.raises(quorate.ConfigError):
+            await asyncio.wait_for(changed, 5)
         await cluster.hosts["a"].kv.put("k", 1)
         await restart(cluster)
         await until(lambda: read() == 1)
         await client.kv.put("k", 2)
         await until(lambda: read() == 2)
         assert config.copy() == {"k": 2}
+        config.close()  # the error's traceback still refers to it
 
 
 @scenario
