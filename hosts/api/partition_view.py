@@ -105,13 +105,15 @@ class PartitionView:
             first = self._changing.setdefault(peer, (now, wall))
             if now - first[0] >= self._settle_s:
                 (found if reached else lost)[peer] = first
+        if lost:  # count the peers that have just returned, or a rolling restart seems to lose two
+            found = {peer: first for peer, first in self._changing.items() if peer in self._away}
         events: list[PartitionEvent] = []
-        if lost:
-            self._away.update(lost)
-            events.append(self._event("partitioned", lost, 0.0, wall))
         if found:
             away = min(self._away.pop(peer)[0] for peer in found)
             events.append(self._event("healed", found, now - away, wall))
+        if lost:
+            self._away.update(lost)
+            events.append(self._event("partitioned", lost, 0.0, wall))
         for peer in (*lost, *found):
             del self._changing[peer]
         self._note_state(wall)

@@ -117,3 +117,12 @@ def test_without_settling_a_flapping_link_floods(monkeypatch: pytest.MonkeyPatch
         test_a_reconnect_is_not_a_partition()
     with pytest.raises(AssertionError):
         test_a_blip_of_the_link_is_not_a_heal()
+
+
+@pytest.mark.parametrize("back_after_s", [0, 0.3])
+def test_a_rolling_restart_never_seems_to_lose_the_quorum(back_after_s: float) -> None:
+    """The link to a host that has restarted may come up just after the next host stops."""
+    scenario = Scenario(("a", "b", "c")).cut("b").wait(2)
+    scenario.cut("c").wait(back_after_s).heal("b").wait(2)
+    assert scenario.kinds == [("partitioned", ("b",)), ("healed", ("b",)), ("partitioned", ("c",))]
+    assert all(event.status.reaches_quorum for event in scenario.events)
