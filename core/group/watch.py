@@ -38,7 +38,7 @@ class Event(NamedTuple, Generic[V]):
         lease: The ID of the associated lease, or 0.
         namespace: The key's namespace.
         meta: A name's metadata. For an agent, why it stopped or the name of the related agent.
-            For the `delete` of a key whose TTL has ended, `"expired"`.
+            For the `delete` of a key whose TTL or lease has run out, `"expired"`.
     """
 
     revision: int

@@ -226,7 +226,7 @@ class KvSpace:
     def expire(self, now_ms: int) -> int:
         """Delete one batch of the keys that are due, at one revision, and return their number."""
         count = size_bytes = 0
-        why = EXPIRED if self._version() >= EXPIRED_EVENT_VERSION else b""
+        why = self._expired()
         for stored in self.expiry.due(now_ms):
             data = self._get(KV, stored)
             assert data is not None  # a key and its index row are written together
@@ -327,12 +327,16 @@ class KvSpace:
             self.erase(ns, key, stored, data)
         return data is not None
 
-    def on_lease_gone(self, lease: int, stored: bytes) -> None:
+    def on_lease_gone(self, lease: int, stored: bytes, *, has_expired: bool = False) -> None:
         """Delete a key whose lease has ended. Its attachment row is already gone."""
         data = self._get(KV, stored)
         if data is not None and _unpack_from(data)[3] == lease:
             ns, _, key = stored.decode().partition("\0")
-            self.erase(ns, key, stored, data)
+            self.erase(ns, key, stored, data, self._expired() if has_expired else b"")
+
+    def _expired(self) -> bytes:
+        """Return the `info` of an expired key's event."""
+        return EXPIRED if self._version() >= EXPIRED_EVENT_VERSION else b""
 
     def pages(self, ns: str, start: str, stop: str | None) -> Iterator[list[KvRecord]]:
         """Yield a range in pages that fit in memory, even with the largest values."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from quorate.core.machine.lease_attachments import ELECTION, LOCK, REVOKED, Attachments
+from quorate.core.machine.lease_attachments import ELECTION, KEY, LOCK, REVOKED, Attachments
 from quorate.core.machine.records import LeaseRecord
 from quorate.core.machine.results import (
     LEASE_EXISTS,
@@ -28,14 +28,20 @@ OnGone = Callable[[int, bytes], None]
 class Leases:
     """The lease commands. `on_gone` maps each attachment kind to its cleanup function."""
 
-    __slots__ = ("_attachments", "_fx", "_on_gone", "count")
+    __slots__ = ("_attachments", "_fx", "_on_expired", "_on_gone", "count")
 
     def __init__(
-        self, fx: WriteBatch, attachments: Attachments, on_gone: dict[int, OnGone], count: int
+        self,
+        fx: WriteBatch,
+        attachments: Attachments,
+        on_gone: dict[int, OnGone],
+        on_key_expired: OnGone,
+        count: int,
     ) -> None:
         self._fx = fx
         self._attachments = attachments
         self._on_gone = on_gone
+        self._on_expired = on_gone | {KEY: on_key_expired}
         self.count = count
 
     def grant(self, command: list[Any]) -> Result:
@@ -92,6 +98,7 @@ class Leases:
         fx.lease_changes.append((record.id, 0, record.generation))
         if record.id < REVOKED:
             fx.event(kind, str(record.id), None, record.generation, record.id)
+        on_gone = self._on_expired if kind == "lease.expired" else self._on_gone
         for attached_kind, key in attachments:
-            self._on_gone[attached_kind](record.id % REVOKED, key)
+            on_gone[attached_kind](record.id % REVOKED, key)
         return [revision, len(attachments)]

@@ -13,6 +13,7 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import chain, cycle, groupby, repeat
 from operator import itemgetter
 from typing import Any, Final
@@ -33,7 +34,7 @@ from quorate.core.machine.jobs.table import JobTable
 from quorate.core.machine.jobs.timers import DueJobs
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.lease_attachments import Attachments
-from quorate.core.machine.leases import Leases
+from quorate.core.machine.leases import Leases, OnGone
 from quorate.core.machine.limits import EVENTS_KEEP_REVISIONS, SESSION_RESULTS_MAX
 from quorate.core.machine.locks import LockTable
 from quorate.core.machine.names import Names
@@ -117,14 +118,15 @@ class Machine(MachineReads):
             fx, hung, ELECTIONS, "election", lease_attachments.ELECTION, elections
         )
         self._build_agents(meta)
-        on_gone = {
+        on_gone: dict[int, OnGone] = {
             lease_attachments.KEY: self._kv.on_lease_gone,
             lease_attachments.LOCK: self._locks.on_lease_gone,
             lease_attachments.ELECTION: self._elections.on_lease_gone,
             lease_attachments.NAME: self._names.on_lease_gone,
             lease_attachments.AGENT_OWNER: self._agent_deaths.on_lease_gone,
         }
-        self._leases = Leases(fx, hung, on_gone, meta.get("leases", 0))
+        on_key_expired = partial(self._kv.on_lease_gone, has_expired=True)
+        self._leases = Leases(fx, hung, on_gone, on_key_expired, meta.get("leases", 0))
         self._sessions = Sessions(store, meta.get("use_ordinal", 0), meta.get("horizon", 0))
         self._events = EventLog(store, fx.revision, self._events_keep_revisions, meta)
         self._digest = RollingDigest(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 EXPIRED: Final = b"expired"
-"""The `info` of the deletion of a key whose TTL has ended."""
+"""The `info` of the deletion of a key whose TTL or lease has expired."""
 
 
 class KvRecord(NamedTuple):

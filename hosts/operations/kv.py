@@ -455,7 +455,7 @@ watch = Operation(
     "GET /v1/watch",
     about="""Stream the changes under a prefix as server-sent events.
 
-    The events are `put` and `delete`, which has `expired` if the key's TTL has ended. To resume on
+    The events are `put` and `delete`, which has `expired` if its TTL or lease ran out. To resume on
     any host, send the last ID as `Last-Event-ID`.
     """,
     python="KV.watch",

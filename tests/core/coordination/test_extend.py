@@ -51,6 +51,18 @@ def test_injected_bug(monkeypatch, owner, name, bug):
 
 
 @on_three
+async def test_a_key_expires_with_its_lease_but_not_at_a_revocation(cluster, a, b):
+    revoked, abandoned = await a.leases.grant(60), await a.leases.grant(2)
+    await a.kv.put("revoked", 1, lease=revoked)
+    await a.kv.put("abandoned", 1, lease=abandoned)
+    watch = b.kv.watch(after=(await b.kv.range("")).cursor)
+    await revoked.revoke()
+    await cluster.kill("a")
+    events = [await anext(watch) for _ in range(2)]
+    assert {one.key: one.meta for one in events} == {"revoked": None, "abandoned": "expired"}
+
+
+@on_three
 async def test_only_a_key_with_a_ttl_is_extended_and_only_by_a_holder(cluster, a, b):
     for lease in (0, await a.leases.grant(60)):
         await a.kv.put("k", 1, lease=lease)
