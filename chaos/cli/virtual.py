@@ -13,7 +13,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, suppress
-from dataclasses import replace
+from dataclasses import asdict, replace
 from itertools import chain, count, islice
 from typing import Any
 
@@ -80,7 +80,7 @@ def _numbers(text: str | None) -> tuple[int, ...] | None:
 def _one(task: BatchOptions, args: argparse.Namespace) -> int:
     report = task.run(task.options(args.seed), print if args.transcript else None)
     if args.json:
-        print(report.to_json())
+        print(json.dumps(asdict(report)))
     else:
         _print_report(task, report, with_trace=not args.transcript)
     return _code(task, [report])

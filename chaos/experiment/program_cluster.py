@@ -76,6 +76,7 @@ class ProgramCluster(LabCluster):
             quote_log=False,
             env=env,
             cwd=self._experiment.path.parent,
+            signals_group=True,
         )
         watcher = asyncio.ensure_future(self._watch(host, child))
         self._watchers.add(watcher)

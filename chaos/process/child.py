@@ -87,6 +87,7 @@ class Child:
         checkout: Path | None = None,
         env: Mapping[str, str] | None = None,
         cwd: Path | None = None,
+        signals_group: bool = False,
     ) -> Child:
         """Start a process without waiting until it is ready.
 
@@ -101,8 +102,8 @@ class Child:
                 a worker that must stop its own children when its input ends.
             checkout: Another source tree of quorate, in which the process runs.
             env: Further environment variables.
-            cwd: The folder of a user's command. That may be a launcher, so its whole process group
-                gets each signal.
+            cwd: The folder in which the process runs.
+            signals_group: Whether its whole process group gets each signal, as a launcher needs.
         """
         with log.open("ab") as errors:
             process = await asyncio.create_subprocess_exec(
@@ -116,7 +117,7 @@ class Child:
                 start_new_session=True,
                 preexec_fn=die_with_parent if kill_orphan else None,
             )
-        return cls(name, process, log if quote_log else None, on_event, cwd is not None)
+        return cls(name, process, log if quote_log else None, on_event, signals_group)
 
     @classmethod
     async def start(

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Literal
 
 from quorate.chaos.patches import changed
@@ -60,11 +59,6 @@ class Report:
     configuration: str = ""
     coverage: dict[str, int] = field(default_factory=dict)
     """How often each rare situation was reached."""
-
-    def to_json(self) -> str:
-        """Return the output of `--json`, which keeps the released names of two fields."""
-        released = {"faults": "troubles", "trace": "story"}
-        return json.dumps({released.get(name, name): value for name, value in asdict(self).items()})
 
 
 class Run:
