@@ -22,6 +22,14 @@ from quorate.core.system.tasks import cancel_and_wait
 TRY_S = 2.0
 PAUSE_S = 0.5
 SIZE_BYTES = 64
+WITHDRAW_WAIT_S = 0.25
+"""How long a failed claim waits to leave the queue. After that, its outcome is unknown."""
+
+
+async def is_withdrawn(release: asyncio.Task[Result | None]) -> bool:
+    """Wait briefly for the release of a failed claim, and return whether the group applied it."""
+    await asyncio.wait([release], timeout=WITHDRAW_WAIT_S)
+    return release.done() and not release.cancelled() and bool(release.result())
 
 
 class BackgroundReleases:

@@ -21,6 +21,7 @@ from typing import Any, cast
 from weakref import WeakValueDictionary
 
 from quorate.core.calls.retry import OutcomeTracker, Retry, backoff_s
+from quorate.core.coordination.background_release import is_withdrawn
 from quorate.core.coordination.cancel_scope import CancelScope
 from quorate.core.coordination.holders import Holder, count_waiters, holding, in_words
 from quorate.core.coordination.leases import Lease, Leases
@@ -51,8 +52,6 @@ WHO_WAIT_S = 0.25
 BACKOFF_FIRST_S = 0.01
 BACKOFF_MAX_S = 1.0
 """The longest wait between two checks of a full queue."""
-WITHDRAW_WAIT_S = 0.25
-"""How long it waits to leave the queue. After that, the outcome of its call is unknown."""
 UNCONFIRMED = "the cluster has not confirmed its release"
 FAILOVER = Retry(on=OutcomeUnknown)
 """Repeats a step of taking a claim whose answer was lost, as with the host of a client."""
@@ -276,9 +275,7 @@ class Claim:
                 self._claims.leave(self.kind, self.name, release)
                 if outcome.may_be_applied and isinstance(error, Exception):
                     # The group can grant the claim until it has applied the release.
-                    await asyncio.wait([release], timeout=WITHDRAW_WAIT_S)
-                    has_ended = release.done() and not release.cancelled()
-                    outcome.may_be_applied = not (has_ended and release.result())
+                    outcome.may_be_applied = not await is_withdrawn(release)
             if self._is_immediate and isinstance(error, Held):
                 raise Timeout(f"{error}, and the timeout is 0") from None
             if isinstance(error, QuorateError) or not isinstance(error, TimeoutError):

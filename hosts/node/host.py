@@ -356,7 +356,7 @@ class Host(Client, PublicApi):
     async def _wait_until[T](self, look: Callable[[], T | None], timeout_s: float, what: str) -> T:
         """Return the first result of `look()` that is not None, or raise `Timeout(what)`.
 
-        `look` is called again whenever the leader or the membership changes.
+        `look` is called again whenever `Runtime.changes` is notified.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(max(0.0, timeout_s)):

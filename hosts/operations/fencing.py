@@ -6,8 +6,9 @@ write in the block of a Python lock, and the state machine checks it (`core/syst
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 from msgspec import Struct
 
@@ -30,17 +31,16 @@ class Fenced(Struct, kw_only=True):
     token: Annotated[Positive | None, "The fencing token of the lock or election", QUERY] = None
 
 
-def is_strong(consistency: str | None, wait_for: int | None, durable: bool | None) -> bool:
-    """Return whether a write of a store or a topic with these options is strong."""
-    return consistency in (None, "strong") and wait_for is None and durable is not False
-
-
 async def fence_of(
-    call: Call, request: Fenced, *, is_strong: bool = True
+    call: Call, request: Fenced, options: Mapping[str, Any] = frozendict()
 ) -> AbstractContextManager[object]:
-    """Return a context in which writes raise `LockLost` unless the request's token is current."""
+    """Return a context in which writes raise `LockLost` unless the request's token is current.
+
+    `options` are those of a write to a store or a topic, which decide its level.
+    """
     if request.lock is None and request.election is None and request.token is None:
         return nullcontext()
+    from quorate.consistency.store.levels import default_level
     from quorate.core.coordination.holders import holding
     from quorate.core.machine import argument_checks, locks
     from quorate.core.machine.claim_checks import encode_claim
@@ -49,7 +49,7 @@ async def fence_of(
 
     if request.token is None or (request.lock is None) == (request.election is None):
         raise UsageError("a fenced write needs a token, and either a lock or an election")
-    if not is_strong:
+    if (options.get("consistency") or default_level(options)) != "strong":
         raise UsageError("only a strong write can have a token, because the cluster checks it")
     kind, query = ("election", Machine.election) if request.lock is None else ("lock", Machine.lock)
     name, group = request.lock or request.election or "", call.host.runtime.group

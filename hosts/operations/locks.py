@@ -80,6 +80,7 @@ def _lease(call: Call, kind: Kind, request: Acquire | Release) -> int:
 
 
 async def _take(call: Call, kind: Kind, request: Acquire, value: bytes = b"") -> Granted:
+    from quorate.core.coordination.background_release import is_withdrawn
     from quorate.core.coordination.claims import HOLDER_BYTES_MAX
     from quorate.core.group.wait_queue import ClaimId
     from quorate.core.machine import argument_checks, commands, locks, results
@@ -107,7 +108,9 @@ async def _take(call: Call, kind: Kind, request: Acquire, value: bytes = b"") ->
         # A claim with a request ID stays, because another attempt may already have got its token.
         may_be_queued = place >= 0 or getattr(error, "outcome", "") != "not_applied"
         if may_be_queued and call.request_id is None:
-            await _withdraw(call, claim, error)
+            release = call.host.leases.undoing.soon(_release_command(claim))
+            if isinstance(error, OutcomeUnknown) and await is_withdrawn(release):
+                raise Timeout(str(error)) from None
         raise
     if place < 0:
         raise Held(_held_text(call, claim))
@@ -134,19 +137,6 @@ async def _wait_granted(call: Call, claim: ClaimId, timeout_s: float) -> int:
     if token is None:
         raise LockLost(f"{what}: the claim of this request has been released")
     return token
-
-
-async def _withdraw(call: Call, claim: ClaimId, error: BaseException) -> None:
-    """Leave the queue in the background. Raise `Timeout` if that settles an unknown outcome."""
-    import asyncio
-
-    from quorate.core.coordination.claims import WITHDRAW_WAIT_S
-
-    release = call.host.leases.undoing.soon(_release_command(claim))
-    if isinstance(error, OutcomeUnknown):
-        await asyncio.wait([release], timeout=WITHDRAW_WAIT_S)
-        if release.done() and not release.cancelled() and release.result():
-            raise Timeout(str(error)) from None
 
 
 def _held_text(call: Call, claim: ClaimId) -> str:

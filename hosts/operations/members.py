@@ -63,8 +63,9 @@ async def list_members(call: Call, request: Empty) -> dict[str, Any]:
     """
     view = view_of(call.host)
     body = {"leader": view.get("leader"), "members": view["members"]}
-    if rule := call.host.members.voters.rule:
-        body["keep_voters"] = rule._asdict()
+    count, silent_s = call.host.members.voters.rule
+    if count:
+        body["keep_voters"] = {"count": count, "silent_s": silent_s}
     return body
 
 

@@ -39,7 +39,8 @@ def _list_command(name: str, empty: str, *options: str) -> Command:
     """Return the command `name`, which prints the rows in the response's field of that name."""
 
     def show(body: Any, args: object) -> str:
-        rows = body[name]
+        # An owner is opaque, and `holders` has its name.
+        rows = [{key: row[key] for key in row if key != "owner"} for row in body[name]]
         return tables.things(rows, empty) + tables.more(body.get("more") and rows[-1]["name"])
 
     after = Argument("--after", metavar="NAME", help="only names after this one")

@@ -6,7 +6,6 @@ session by sending the session token of a response with its next request.
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager
 from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
@@ -14,7 +13,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from quorate.core.errors import NotCommitted, NotFound, UsageError
 from quorate.hosts.operations.call import Call
-from quorate.hosts.operations.fencing import FENCE_ARGUMENTS, Fenced, fence_of, is_strong
+from quorate.hosts.operations.fencing import FENCE_ARGUMENTS, Fenced, fence_of
 from quorate.hosts.operations.fields import (
     BODY,
     LIST_ITEMS_MAX,
@@ -427,11 +426,6 @@ WRITE_OPTIONS = (
 )
 
 
-async def _fence(call: Call, request: WriteKey) -> AbstractContextManager[object]:
-    strong = is_strong(request.consistency, request.wait_for, request.durable)
-    return await fence_of(call, request, is_strong=strong)
-
-
 @Operation(
     "stores.put",
     f"PUT {KEY}",
@@ -456,7 +450,7 @@ async def put(call: Call, request: PutKey) -> dict[str, Any]:
     created the store with `host.store(name)`.
     """
     store, options = _store(call, request), await _options(call, request)
-    with await _fence(call, request):
+    with await fence_of(call, request, options):
         if request.version is None:
             return _receipt(await store.put(request.key, request.value, **options))
         if request.consistency not in (None, "strong"):
@@ -484,7 +478,7 @@ async def delete(call: Call, request: WriteKey) -> dict[str, Any]:
     A CRDT is reset. Deleting a missing key succeeds.
     """
     store, options = _store(call, request), await _options(call, request)
-    with await _fence(call, request):
+    with await fence_of(call, request, options):
         receipt = await store.delete(request.key, **options)
     return {**_receipt(receipt), "deleted": bool(receipt)}
 

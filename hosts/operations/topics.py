@@ -15,7 +15,7 @@ from msgspec.structs import asdict
 
 from quorate.core.errors import LeaseExpired, Unreadable
 from quorate.hosts.operations.call import Call
-from quorate.hosts.operations.fencing import FENCE_ARGUMENTS, Fenced, fence_of, is_strong
+from quorate.hosts.operations.fencing import FENCE_ARGUMENTS, Fenced, fence_of
 from quorate.hosts.operations.fields import (
     LIST_ITEMS_MAX,
     NULLABLE,
@@ -225,8 +225,7 @@ async def publish(call: Call, request: Publish) -> Published:
     how: Any = {"consistency": request.consistency, "durable": request.durable}
     if request.wait_for is not None:
         how["wait_for"] = request.wait_for
-    strong = is_strong(request.consistency, request.wait_for, request.durable)
-    with await fence_of(call, request, is_strong=strong):
+    with await fence_of(call, request, how):
         receipt = await call.host.topic(request.name).publish(
             request.subject, request.value, **call.change, **how
         )

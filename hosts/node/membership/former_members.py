@@ -21,8 +21,13 @@ REPLACED_BY: Final = "replaced-by/"
 async def forget_host(runtime: Runtime, host_id: str, timeout_s: float, *, has_left: bool) -> None:
     """Delete a removed host's overrides and admin address. What an error leaves is harmless."""
     group = runtime.group
-    keys = [(ADMIN_NAMESPACE, host_id), (ADMIN_NAMESPACE, host_id + WILDCARD_SUFFIX)]
-    keys += [(NAMESPACE, REPLACED_BY + host_id), *[(NAMESPACE, LEAVING + host_id)] * has_left]
+    keys = [
+        (ADMIN_NAMESPACE, host_id),
+        (ADMIN_NAMESPACE, host_id + WILDCARD_SUFFIX),
+        (NAMESPACE, REPLACED_BY + host_id),
+    ]
+    if has_left:  # after an operator's removal, this record keeps the host's ticket revoked
+        keys.append((NAMESPACE, LEAVING + host_id))
     with suppress(QuorateError):
         await host_overrides.prune(group, runtime.configuration.ids - {host_id}, timeout_s)
         for namespace, key in keys:

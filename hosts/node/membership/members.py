@@ -32,7 +32,6 @@ from quorate.core.group.command_versions import NAMESPACE
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.rpc import Reply
 from quorate.core.raft.members import MEMBERS_MAX, Change, Member, NotNow, address_hint
-from quorate.core.system.clock import countdown
 from quorate.core.system.tasks import answers_of
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.node.bootstrap.addresses import check_dialled
@@ -462,7 +461,12 @@ class Members(PublicApi):
             if self.get(old) and not self._is_reachable(old):
                 await self.add(new, address, role="learner", timeout=timeout, retry=retry)
                 outcome.may_be_applied = True
-                await self._wait_reachable(new, timeout or CHANGE_TIMEOUT_S)
+                silent = f"host {new!r} does not answer, so it has replaced no member yet"
+                await self._seen(
+                    lambda: self._is_reachable(new) or None,
+                    timeout or CHANGE_TIMEOUT_S,
+                    f"{silent}. {address_hint(new)}",
+                )
                 await remove_old()
             member = await self.add(new, address, **change)
             outcome.may_be_applied = True
@@ -472,14 +476,6 @@ class Members(PublicApi):
 
     def _is_reachable(self, host_id: str) -> bool:
         return host_id == self._me or self._runtime.relay.is_up(host_id)
-
-    async def _wait_reachable(self, host_id: str, timeout_s: float) -> None:
-        left = countdown(self._group.clock, timeout_s)
-        while not self._is_reachable(host_id):
-            if left() <= 0:
-                what = f"host {host_id!r} does not answer, so it has replaced no member yet"
-                raise Unavailable(f"{what}. {address_hint(host_id)}", outcome="applied")
-            await asyncio.sleep(RETRY_S)
 
     async def transfer(
         self,

@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from quorate.core.coordination.kv import KV, record_of
 from quorate.core.errors import MembershipRefused, NotCommitted
@@ -38,13 +38,6 @@ DEFAULT_VOTERS: Final = 3
 STEP_TIMEOUT_S: Final = 3.0
 
 
-class VoterRule(NamedTuple):
-    """The stored arguments of `Members.keep_voters`."""
-
-    count: int  # pyright: ignore[reportIncompatibleMethodOverride]
-    silent_s: float
-
-
 class Voters:
     """Keeps the number of voters, and answers the hosts that ask to join or to leave."""
 
@@ -61,15 +54,15 @@ class Voters:
         return None if row is None else record_of(row).value
 
     @property
-    def rule(self) -> VoterRule | None:
-        """The operator's decision, from this host's copy of the state."""
+    def rule(self) -> tuple[int, float]:
+        """The `count` and `silent_s` of `Members.keep_voters`, as this host has stored them."""
         count, silent_s, *_ = self.stored(RULE_KEY) or (0, 0.0)
-        return VoterRule(count, silent_s) if count else None
+        return count, silent_s
 
     @property
     def wanted(self) -> int:
         """The number of voters that joining and leaving hosts aim for."""
-        return DEFAULT_VOTERS if self.rule is None else self.rule.count
+        return self.rule[0] or DEFAULT_VOTERS
 
     @asynccontextmanager
     async def _deciding(self) -> AsyncGenerator[None]:
@@ -109,14 +102,15 @@ class Voters:
                         await self._change(change)
 
     def _next_change(self) -> Change | None:
-        if not self._group.leads or (rule := self.rule) is None:
+        count, silent_s = self.rule
+        if not (count and self._group.leads):
             return None
         voters = self._runtime.configuration.voters
-        answering = self._answering("voter", rule.silent_s)
-        if len(voters) > rule.count and len(answering) < len(voters):
+        answering = self._answering("voter", silent_s)
+        if len(voters) > count and len(answering) < len(voters):
             return Change("demote", min(set(voters).difference(answering)))
-        coming = self._answering("staging", rule.silent_s)
-        if len(answering) + len(coming) < rule.count and (spare := self._spare()):
+        coming = self._answering("staging", silent_s)
+        if len(answering) + len(coming) < count and (spare := self._spare()):
             return Change("promote", spare)
         return None
 

@@ -124,7 +124,7 @@ class Runtime(Hooks):
         self.configuration = Configuration()
         self.own_loop = LoopGuard(loop, f"host {host_id!r}")
         self.changes = Signal(self.own_loop.create_future)
-        """Notified when the leader or the members change."""
+        """Notified when the leader, the members or the routes to them change."""
         self.driver: RaftDriver | None = None
         self._on_fatal = on_fatal
         self.loop = loop
@@ -548,6 +548,7 @@ class Runtime(Hooks):
         if not up:
             self.group.on_peer_down(peer)
         self.agents.on_peer(peer, up=up)
+        self.changes.notify()
 
     def _on_peer(self, peer: str, *, up: bool) -> None:
         if self.driver is not None:

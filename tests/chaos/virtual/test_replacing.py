@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from quorate import MembershipRefused, NotFound, Unavailable, UsageError
+from quorate import KV, MembershipRefused, NotFound, StorageFull, Unavailable, UsageError
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.wire.relay import Relay
 from tests.chaos.virtual.support import roles
@@ -67,6 +67,33 @@ def test_a_replacement_resumes_in_the_safe_order(old, injected, steps, monkeypat
                 reply = await host.request("members.replace", member="c", id="d", address="d:1")
                 assert reply == {"id": "d", "address": "d:1", "role": "voter"}
             assert list(seen) == steps
+
+    run(scenario())
+
+
+def test_a_replacement_waits_for_the_new_host_and_needs_no_disk_space(monkeypatch):
+    put = KV.put
+
+    def refuse_marker(kv, key, *args, **options):
+        if key.startswith("replaced-by/"):
+            raise StorageFull("the disk is full")
+        return put(kv, key, *args, **options)
+
+    monkeypatch.setattr(KV, "put", refuse_marker)
+
+    async def scenario():
+        async with VirtualCluster.local(3) as cluster:
+            a = cluster.hosts["a"]
+            await a.transfer_leadership("a")
+            await cluster.kill("c")
+            await (await cluster.restart("d", join=True)).kill()
+            await asyncio.sleep(1)
+            replacing = asyncio.ensure_future(a.members.replace("c", "d", "d:1", timeout=60))
+            await asyncio.sleep(3)
+            assert roles(a) == "abc/d"
+            await cluster.restart("d", join=True)
+            await replacing
+            assert roles(a) == "abd/"
 
     run(scenario())
 

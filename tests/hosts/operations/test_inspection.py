@@ -110,4 +110,4 @@ async def test_guards_and_claimants_are_listed(capsys) -> None:
                 ("queue retry-failed mail", "jobs requeued: 0"),
             ):
                 assert await command(a.admin_address, line) == 0
-                assert text in capsys.readouterr().out
+                assert text in (printed := capsys.readouterr().out) and "OWNER" not in printed

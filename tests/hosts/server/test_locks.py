@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 
 import quorate
+from quorate.core.machine import commands
 from quorate.core.machine.claim_checks import ClaimChecks
 from quorate.core.machine.machine import Machine
 from quorate.hosts.node.disk_space.compaction import LOCK
@@ -81,7 +82,7 @@ def test_abandoned_claims_leave_the_queue():
 
 
 def test_injected_bug_a_claim_stays_after_its_deadline(monkeypatch):
-    monkeypatch.setattr(locks, "_withdraw", lambda *_: asyncio.sleep(0))
+    monkeypatch.setattr(locks, "_release_command", lambda *_: commands.delete("none"))
     with pytest.raises(AssertionError):
         run(abandoned_claims_leave_the_queue)
 
