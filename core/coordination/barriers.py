@@ -30,12 +30,12 @@ from quorate.core.errors import (
     OutcomeUnknown,
     QuorateError,
     Refused,
-    Timeout,
     UsageError,
 )
 from quorate.core.group.watch import Watch
 from quorate.core.machine import argument_checks
 from quorate.core.machine.limits import TXN_OPS_MAX
+from quorate.core.system.tasks import time_limit
 
 PARTIES_MAX: Final = 1024
 PARTY_BYTES_MAX: Final = 128
@@ -108,19 +108,13 @@ class Barrier:
         """
         if party is not None:
             argument_checks.text("party", party, PARTY_BYTES_MAX)
+        seconds = None if timeout is None else self._transport.seconds(timeout)
+        failure = f"{self._rows.what}: not all {self.parties} parties arrived"
         with OutcomeTracker() as outcome:
-            try:
-                async with asyncio.timeout(
-                    None if timeout is None else self._transport.seconds(timeout)
-                ):
-                    while (place := await self._attend(party, outcome)) is None:
-                        outcome.may_be_applied = False  # the arrival ended without a round
-                    return place % self.parties
-            except TimeoutError as error:
-                if isinstance(error, QuorateError):
-                    raise
-                text = f"not all {self.parties} parties arrived within {timeout:g} s"
-                raise Timeout(f"{self._rows.what}: {text}") from None
+            async with time_limit(seconds, failure):
+                while (place := await self._attend(party, outcome)) is None:
+                    outcome.may_be_applied = False  # the arrival ended without a round
+                return place % self.parties
 
     async def _attend(self, party: str | None, outcome: OutcomeTracker) -> int | None:
         """Wait under one lease. Return the position in `round`, or None if the lease ends."""

@@ -10,9 +10,9 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from quorate.core.errors import QuorateError, Timeout
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import argument_checks
+from quorate.core.system.tasks import time_limit
 
 BLOCK_NUMBERS_MAX: Final = 1_000_000_000
 
@@ -48,16 +48,12 @@ class Numbers:
         self._transport.own_loop.check()
         if self._is_used_up():
             seconds = self._transport.seconds(timeout)
-            try:
-                async with asyncio.timeout(seconds), self._fetching:
-                    while self._is_used_up():
-                        await self._fetch(seconds)
-            except TimeoutError as error:
-                if isinstance(error, QuorateError):
-                    raise
-                raise Timeout(
-                    f"the sequence could not reserve numbers within {seconds:g} s"
-                ) from None
+            async with (
+                time_limit(seconds, "the sequence could not reserve numbers"),
+                self._fetching,
+            ):
+                while self._is_used_up():
+                    await self._fetch(seconds)
         self._given += 1
         return self._given
 

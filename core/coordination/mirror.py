@@ -25,7 +25,6 @@ from quorate.core.errors import (
     LimitExceeded,
     QuorateError,
     Stopped,
-    Timeout,
     Unavailable,
     UsageError,
 )
@@ -37,6 +36,7 @@ from quorate.core.group.transport import GroupTransport
 from quorate.core.group.watch import Watch, as_type
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.records import Event
+from quorate.core.system.tasks import time_limit
 from quorate.core.values.codec import decode_value, recode, show_value
 from quorate.core.values.typed import V
 
@@ -264,12 +264,9 @@ class Followed(Mapping[str, V]):
         keeper = self._keeper
         with keeper.lock:
             seen = self._seen.setdefault(reader, keeper.changes)
-        try:
-            async with asyncio.timeout(timeout and keeper.transport.seconds(timeout)):
-                while keeper.changes == seen and not (keeper.ended or keeper.rejection):
-                    await keeper.changed.wait()
-        except TimeoutError:
-            raise Timeout(f"nothing changed within {timeout:g} s") from None
+        async with time_limit(timeout and keeper.transport.seconds(timeout), "nothing changed"):
+            while keeper.changes == seen and not (keeper.ended or keeper.rejection):
+                await keeper.changed.wait()
         if error := keeper.ended or keeper.rejection:
             raise copy(error)
         self._seen[reader] = keeper.changes

@@ -301,18 +301,16 @@ class NameKeeper:
             kept.binding = binding  # so that `update_meta` outlasts this binding
         elif kept.is_wanted and self._is_healthy:
             is_bound = await self._bind(kept, lease)
-        if kept.is_wanted and not self._is_healthy:
-            kept.binding = kept.binding._replace(lease=0)  # it is not lost, but withdrawn
-            if is_bound:
-                await self._propose(commands.name_unregister(name, kept.binding.epoch), None)
-            return
-        if is_bound and kept.is_wanted:
+        is_withdrawn = kept.is_wanted and not self._is_healthy
+        if is_withdrawn:
+            kept.binding = kept.binding._replace(lease=0)  # so that it does not count as lost
+        elif is_bound and kept.is_wanted:
             kept.first_epoch = kept.first_epoch or kept.binding.epoch
             resolve(self._first, kept.binding)
             return
         if is_bound:
             await self._propose(commands.name_unregister(name, kept.binding.epoch), None)
-        if self.names.get(name) is kept:
+        if not is_withdrawn and self.names.get(name) is kept:
             del self.names[name]
 
     async def _bind(self, kept: KeptName, lease: Lease) -> bool:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Coroutine, Iterable
+from contextlib import asynccontextmanager, suppress
 from contextvars import Context, copy_context
 from typing import Any, Final
 
-from quorate.core.errors import QuorateError
+from quorate.core.errors import QuorateError, Timeout
 from quorate.core.system.fence import current_fence
 
 
@@ -43,6 +43,26 @@ def start_task[T](
     # Python warns about a coroutine that never began, unless it is closed.
     task.add_done_callback(lambda _: _close(work), context=Context())
     return task
+
+
+def loop_countdown(seconds: float) -> Callable[[], float]:
+    """Like `clock.countdown`, by the running loop's clock, on which the caller's sleeps count."""
+    now = asyncio.get_running_loop().time
+    until = now() + seconds
+    return lambda: max(0.0, until - now())
+
+
+@asynccontextmanager
+async def time_limit(seconds: float | None, failure: str) -> AsyncGenerator[None]:
+    """Like `asyncio.timeout`, but raise `Timeout`, as in "`failure` within 5 s"."""
+    limit = asyncio.timeout(seconds)
+    try:
+        async with limit:
+            yield
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        raise Timeout(f"{failure} within {seconds:g} s") from None
 
 
 async def cancel_and_wait(tasks: Collection[asyncio.Future[Any]]) -> list[Any]:

@@ -43,7 +43,15 @@ from quorate.core.errors import (
 from quorate.core.raft.members import Configuration
 from quorate.core.system.fence import unfenced
 from quorate.core.system.forks import keep_loop_from_children, tell_children
-from quorate.core.system.tasks import resolve, run_to_completion, shield, start_task
+from quorate.core.system.tasks import (
+    cancel_and_wait,
+    loop_countdown,
+    resolve,
+    run_to_completion,
+    shield,
+    start_task,
+    time_limit,
+)
 from quorate.core.values.typed import UNTYPED, TypeForm, V
 from quorate.hosts.agents.model.departure import Phase
 from quorate.hosts.api.agent import Agent
@@ -221,8 +229,7 @@ class Host(Client, PublicApi):
             dependencies = self.dependencies
             if member := member_below_floor(self.id, self.data, self.settings):
                 work = check_before_opening(member, self.settings, self._listen, dependencies)
-                checking = start_task(loop, work, name="check the upgrade")
-                self._background.append(checking)  # so that a stop ends it
+                checking = self._spawn(work, "check the upgrade")
                 await asyncio.wait([checking])
                 if self._stopping is not None:
                     return
@@ -255,20 +262,24 @@ class Host(Client, PublicApi):
             if (address := self.settings.admin) is not None:
                 self._admin = await import_module(ADMIN_MODULE).start_server(self, address)
                 self.admin_address = self._admin.address
-            work = self.members.maintain()
-            self._background.append(start_task(loop, work, name="maintain members"))
+            self._spawn(self.members.maintain(), "maintain members")
             if runtime.bootstrap.ticket:
-                self._background.append(start_task(loop, ask_to_join(runtime), name="join"))
+                self._spawn(ask_to_join(runtime), "join")
             if runtime.disk.files():  # a simulated folder has none
-                work = monitor_damage(runtime, self.survey, self.members)
-                self._background.append(start_task(loop, work, name="monitor damage"))
+                self._spawn(monitor_damage(runtime, self.survey, self.members), "monitor damage")
             if (name := self.settings.peers_name) is not None:
-                self._background.append(start_task(loop, discover(runtime, name), name="discover"))
+                self._spawn(discover(runtime, name), "discover")
         except BaseException:
             await self.stop()
             raise
         if self.state == "starting":
             self.state = "running"
+
+    def _spawn(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
+        """Start background work, which a stop ends."""
+        task = start_task(asyncio.get_running_loop(), work, name=name)
+        self._background.append(task)
+        return task
 
     def _on_fatal(self, error: BaseException) -> None:
         """Stop serving permanently. Nothing is sent, persisted or applied after this call."""
@@ -324,24 +335,20 @@ class Host(Client, PublicApi):
                 cause, such as `NoQuorum`.
             QuorateError: The host has stopped or failed.
         """
-        loop = asyncio.get_running_loop()
-        until = loop.time() + timeout
-        error: QuorateError = Timeout(f"host {self.id!r} is not ready after {timeout:g} s")
-        while (left := until - loop.time()) > 0:
+        left = loop_countdown(timeout)
+        not_ready = f"host {self.id!r} is not ready after {timeout:g} s"
+        error: QuorateError = Timeout(not_ready)
+        while left():
             self.check()
-            if self._is_opening:
-                await asyncio.sleep(min(READY_RETRY_S, left))
-                continue
-            try:
-                await self.runtime.group.reads.wait_read_point(left)
-                with suppress(Unavailable):  # a host that cannot write still serves reads
-                    await self.runtime.group.sync_time(
-                        min(READY_TIME_S, max(0.0, until - loop.time()))
-                    )
-                return
-            except NotCommitted as unavailable:
-                error = unavailable
-            await asyncio.sleep(min(READY_RETRY_S, max(0.0, until - loop.time())))
+            if not self._is_opening:
+                try:
+                    await self.runtime.group.reads.wait_read_point(left())
+                    with suppress(Unavailable):  # a host that cannot write still serves reads
+                        await self.runtime.group.sync_time(min(READY_TIME_S, left()))
+                    return
+                except NotCommitted as unavailable:
+                    error = unavailable
+            await asyncio.sleep(min(READY_RETRY_S, left()))
         self.check()
         if self._is_opening:
             raise error
@@ -350,7 +357,7 @@ class Host(Client, PublicApi):
             for peer, link in self.runtime.mesh.reachability().items():
                 if problem := link.get("problem"):  # such as a rejected certificate
                     waits_for = f"Link to {peer}: {problem}. {waits_for}"
-            raise Timeout(f"host {self.id!r} is not ready after {timeout:g} s: {waits_for}")
+            raise Timeout(f"{not_ready}: {waits_for}")
         raise error
 
     async def _wait_until[T](self, look: Callable[[], T | None], timeout_s: float, what: str) -> T:
@@ -690,16 +697,15 @@ class Host(Client, PublicApi):
             Unavailable: The group did not confirm the removal.
         """
         seconds = REMOVE_TIMEOUT_S if timeout is None else timeout
-        loop = asyncio.get_running_loop()
         clients, work = self.members.clients, self.members.work
         await self.members.check_removal(self.id, seconds)
         try:
             await work.run(self.settings.drain_timeout_s)
-            until = loop.time() + seconds
+            left = loop_countdown(seconds)
             await clients.send_clients_away(seconds / 2, avoided_s=seconds)
-            await self.runtime.stores.drain(until - loop.time())
+            await self.runtime.stores.drain(left())
             try:
-                await self.members.remove(self.id, timeout=max(0.1, until - loop.time()))
+                await self.members.remove(self.id, timeout=max(0.1, left()))
             except BaseException:
                 self.runtime.stores.stay()
                 raise
@@ -773,13 +779,8 @@ class Host(Client, PublicApi):
         """
         self.check()
         self.runtime.own_loop.check()
-        try:
-            async with asyncio.timeout(timeout):
-                made = await self.runtime.folder.make_snapshot()
-        except TimeoutError as error:
-            if isinstance(error, QuorateError):
-                raise
-            raise Timeout(f"the snapshot was not made within {timeout:g} s") from None
+        async with time_limit(timeout, "the snapshot was not made"):
+            made = await self.runtime.folder.make_snapshot()
         self.runtime.reporter.on_snapshot_made(made["index"], made["size_bytes"])
         return made
 
@@ -844,7 +845,7 @@ class Host(Client, PublicApi):
             self._workers.close()  # a kill ends the grace period of an orderly stop
             self.runtime.hurry()
         if self._stopping is None:
-            work = self._take_down(graceful, hand_over)
+            work = self._take_down(graceful, graceful and hand_over)
             self._stopping = start_task(asyncio.get_running_loop(), work, name=f"stop {self.id}")
         await run_to_completion(self._stopping)
 
@@ -852,7 +853,7 @@ class Host(Client, PublicApi):
         if self._runtime is not None:
             self._runtime.begin_stop()
         try:  # the host keeps running meanwhile, because its steps and handlers may use it
-            if graceful and hand_over:
+            if hand_over:
                 await shutdown.finish_work(self.runtime, self._admin and self._admin.drain)
             elif graceful:
                 await drain_workers([self])
@@ -865,11 +866,9 @@ class Host(Client, PublicApi):
         if runtime is not None:
             runtime.departure.advance(Phase.HANDING_OVER)
             self._workers.close()
-        for task in self._background:
-            task.cancel()
-        for task in (*self._background, self._leaving):
-            if task is not None:
-                await asyncio.gather(task, return_exceptions=True)
+        await cancel_and_wait(self._background)
+        if self._leaving is not None:
+            await asyncio.gather(self._leaving, return_exceptions=True)
         if self._admin is not None:
             admin, self._admin = self._admin, None
             with suppress(Exception):  # whatever the admin server does, the host stops
@@ -877,14 +876,14 @@ class Host(Client, PublicApi):
                     await admin.close()
         try:
             if runtime is not None:
-                if graceful and hand_over:
+                if hand_over:
                     await shutdown.hand_over(runtime)
                 flush = graceful and self.failure is None
                 await runtime.end_work(hand_back=flush)
                 # After the agents' last update.
                 if flush and hand_over and self.settings.leave_on_stop:
                     await leave_cluster(runtime, self.members)
-                elif graceful and hand_over:
+                elif hand_over:
                     await hand_over_stores(runtime)
                 await runtime.close(flush=flush)
         finally:

@@ -268,7 +268,7 @@ async def history(call: Call, request: Empty) -> dict[str, Any]:
 
     `missing` names the hosts that did not answer. The fields are not stable.
     """
-    members = [member.id for member in call.host.members.list()]
+    members = sorted(call.host.configuration.ids)
     return await call.host.runtime.history.of_cluster(members, call.timeout)
 
 

@@ -157,6 +157,14 @@ def plain(response: Any) -> Any:
     return items
 
 
+class Id(Struct):
+    id: str
+
+
+class Named(Struct):
+    name: str
+
+
 class PageRequest(Struct):
     after: After = ""
     limit: Limit = LIST_ITEMS_MAX

@@ -20,9 +20,13 @@ from quorate.hosts.operations.fields import (
     LIST_ITEMS_MAX,
     NULLABLE,
     After,
+    Count,
     Empty,
+    Id,
     Limit,
+    Named,
     PageRequest,
+    Positive,
     Seconds,
     Time,
     Unanswered,
@@ -51,7 +55,6 @@ CLIENT_CALLS = (
 )
 
 Status = Literal["waiting", "running", "done", "failed"]
-Count = Annotated[int, Meta(ge=1)]
 
 
 QueueName = Annotated[str, "The queue's name"]
@@ -66,13 +69,15 @@ class OneJob(OneQueue):
 
 
 class JobAtRevision(OneJob):
-    revision: Annotated[Count | None, "Return 409 if the job has changed since this revision"] = (
-        None
-    )
+    revision: Annotated[
+        Positive | None, "Return 409 if the job has changed since this revision"
+    ] = None
 
 
 class QueueAtRevision(OneQueue):
-    revision: Annotated[Count | None, "Skip the jobs that have changed since this revision"] = None
+    revision: Annotated[Positive | None, "Skip the jobs that have changed since this revision"] = (
+        None
+    )
 
 
 class TakenJob(OneJob):
@@ -80,10 +85,6 @@ class TakenJob(OneJob):
     token: Annotated[
         int, Meta(extra_json_schema={"minimum": 0}), "The token that came with the job"
     ]
-
-
-class Id(Struct):
-    id: str
 
 
 class Job(Struct):
@@ -320,17 +321,13 @@ async def activity(call: Call, request: PageRequest) -> dict[str, Any]:
     return first_of("queues", rows, request.limit) | {"unanswered": silent}
 
 
-class Named(Struct):
-    name: str
-
-
 class SetOptions(OneQueue):
-    retry: Annotated[Count | None, "The number of attempts for each job"] = None
+    retry: Annotated[Positive | None, "The number of attempts for each job"] = None
     ttl: Annotated[Seconds | None, "Seconds for which a finished job is kept"] = None
-    jobs_max: Annotated[Count | None, "The maximum number of jobs that are not done"] = None
-    key_limit: Annotated[
-        Annotated[int, Meta(ge=0)] | None, "How many jobs of one key run at once; 0 for no limit"
-    ] = None
+    jobs_max: Annotated[Positive | None, "The maximum number of jobs that are not done"] = None
+    key_limit: Annotated[Count | None, "How many jobs of one key run at once; 0 for no limit"] = (
+        None
+    )
 
 
 @Operation(
@@ -592,7 +589,7 @@ async def cancel(call: Call, request: JobAtRevision) -> Id:
 
 class TakeJob(OneQueue):
     ttl: Annotated[Seconds | None, "Seconds to finish or extend the job", NULLABLE] = None
-    confirm: Annotated[bool, "Count the attempt only once the job has been extended"] = False
+    confirm: Annotated[bool, "Positive the attempt only once the job has been extended"] = False
     wait: Annotated[bool, "Wait until a job is ready"] = True
 
 

@@ -21,7 +21,9 @@ from quorate.hosts.operations.fields import (
     After,
     Empty,
     Header,
+    Id,
     Limit,
+    Named,
     Object,
     PageRequest,
     Seconds,
@@ -65,10 +67,6 @@ class MethodCall(Struct):
     method: Method
     args: Arguments = None
     kwargs: Object | None = None
-
-
-class Id(Struct):
-    id: str
 
 
 class Run(Struct):
@@ -639,10 +637,6 @@ class SetSchedule(MethodCall, kw_only=True):
     every: Every
     tz: Annotated[str, "The time zone of the cron expression"] = "UTC"
     overlap: bool = True
-
-
-class Named(Struct):
-    name: str
 
 
 def _interval(args: Namespace) -> dict[str, Any]:

@@ -21,8 +21,8 @@ from quorate.core.calls.pagination import Page
 from quorate.core.calls.public_api import internal_names
 from quorate.core.coordination.guards.limit import Budget
 from quorate.core.coordination.mirror import Followed, reader
-from quorate.core.errors import Timeout, UsageError
-from quorate.core.system.tasks import shield
+from quorate.core.errors import UsageError
+from quorate.core.system.tasks import shield, time_limit
 from quorate.hosts.queues import sigterm
 from quorate.hosts.sync.bridge import Block, Bridge
 from quorate.hosts.sync.wrapping_rules import TAKE_WORK, in_threads, is_facade, own_bases
@@ -144,14 +144,8 @@ def shown(bridge: Bridge, value: Any, again: Again | None = None) -> Any:
 
 
 async def _within(timeout: float | None, coming: Awaitable[Any]) -> Any:
-    limit = asyncio.timeout(timeout)
-    try:
-        async with limit:
-            return await coming
-    except TimeoutError:
-        if limit.expired():
-            raise Timeout(f"nothing arrived within {timeout:g} s") from None
-        raise
+    async with time_limit(timeout, "nothing arrived"):
+        return await coming
 
 
 class _Awaited(Handle):

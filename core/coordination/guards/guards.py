@@ -15,6 +15,7 @@ from quorate.core.coordination.guards.local_quota import LocalQuota
 from quorate.core.coordination.leases import Leases
 from quorate.core.errors import Overloaded, Stopped
 from quorate.core.group.transport import GroupTransport
+from quorate.core.system.tasks import cancel_and_wait
 
 NAMES_MAX: Final = 10_000
 """The maximum number of guards of each kind. Beyond it, the oldest idle ones are discarded."""
@@ -83,10 +84,7 @@ class Guards:
             await asyncio.wait(tasks, timeout=WIND_DOWN_S)
         for guard_state in guard_states:
             guard_state.over = True
-        if tasks := _at_work(guard_states):
-            for task in tasks:
-                task.cancel()
-            await asyncio.wait(tasks)
+        await cancel_and_wait(_at_work(guard_states))
 
 
 def _at_work(guard_states: list[LocalQuota | Circuit]) -> list[asyncio.Task[None]]:

@@ -36,7 +36,8 @@ async def save(
         StorageFull, StorageFailed: A write failed.
         Unavailable: The backup arrived damaged or unfinished.
     """
-    unfinished, target, handle = _open(Path(checked_path(path, "the backup file")))
+    target = Path(checked_path(path, "the backup file"))
+    unfinished, handle = _open(target)
     try:
         size_bytes = 0
         async for data in frames:
@@ -52,14 +53,14 @@ async def save(
         unfinished.unlink(missing_ok=True)
 
 
-def _open(target: Path) -> tuple[Path, Path, FileIO]:
+def _open(target: Path) -> tuple[Path, FileIO]:
     """Create the temporary file, and return (temporary path, target path, open file)."""
     if target.is_dir():
         raise UsageError(f"{target} is a folder: give the path of the backup file")
     unfinished = target.with_name(f".{target.name}.{os.getpid()}.unfinished")
     try:
         descriptor = os.open(unfinished, platform.CREATE_FLAGS, 0o600)
-        return unfinished, target, FileIO(descriptor, "w")
+        return unfinished, FileIO(descriptor, "w")
     except OSError as error:
         raise UsageError(f"{target} cannot be written: {error.strerror}") from error
 

@@ -20,8 +20,8 @@ from quorate.core.values import codec
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.node.backup.info import Recovery
 from quorate.hosts.node.datadir.backup_records import PAUSED_KEY
+from quorate.hosts.node.stores.stores import RING_KEY
 
-RING_KEY: Final = "ring"
 ADMIN_NAMESPACE: Final = "quorate.admin"
 RINGS_MISSED_MAX: Final = 1000
 """An upper bound on the ring changes that the lost hosts made without the survivor."""

@@ -31,6 +31,7 @@ from quorate.core.errors import QuorateError, Timeout, Unavailable
 from quorate.core.machine.machine import META_KEY
 from quorate.core.machine.store import META, TABLES
 from quorate.core.storage.chunked_scan import PIECE_BYTES_MAX
+from quorate.core.system.tasks import time_limit
 from quorate.core.values import codec
 from quorate.hosts.node.backup import erasure
 from quorate.hosts.node.backup.atomic_save import save
@@ -153,14 +154,14 @@ class BackupJob:
 
     def _reached(self) -> list[str]:
         runtime = self._runtime
-        me, is_up = runtime.host_id, runtime.mesh.is_up
-        self.members = tuple(sorted(m.id for m in runtime.configuration.members))
+        me = runtime.host_id
+        self.members = tuple(sorted(runtime.configuration.ids))
         if me not in self.members:  # it would neither wait for the others nor name them as missing
             raise Unavailable(
                 f"host {me!r} is not a member yet, or no longer: ask another host for the backup; "
                 "nothing was written"
             )
-        reached = [host for host in self.members if host == me or is_up(host)]
+        reached = list(filter(runtime.is_linked, self.members))
         self.missing = tuple(host for host in self.members if host not in reached)
         return reached
 
@@ -247,8 +248,7 @@ class BackupJob:
 
     async def _about_of(self, host: str) -> list[Any]:
         while True:
-            about = await self._ask(host, handler.ABOUT, [])
-            if about is not None:
+            if about := await self._ask(host, handler.ABOUT, []):
                 return about
 
     # --- reading ----------------------------------------------------------------------------------
@@ -377,12 +377,8 @@ async def back_up(
     runtime: Runtime, path: str | Path, timeout_s: float | None, *, history: bool
 ) -> BackupInfo:
     """See `Host.backup`."""
-    try:
-        async with asyncio.timeout(timeout_s), BackupJob(runtime, history=history) as made:
-            info = await save(path, made.frames())
-    except TimeoutError as error:
-        if isinstance(error, QuorateError):
-            raise
-        raise Timeout(f"the backup was not made within {timeout_s:g} s; nothing was kept") from None
+    limit = time_limit(timeout_s, "nothing was kept, because the backup was not made")
+    async with limit, BackupJob(runtime, history=history) as made:
+        info = await save(path, made.frames())
     await made.record()
     return info

@@ -14,7 +14,7 @@ from quorate.core.errors import Held, QuorateError, Stopped, Timeout
 from quorate.core.group.task_set import TaskSet
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.rewrite import missing_bytes
-from quorate.core.system.tasks import retrieve_error, shield
+from quorate.core.system.tasks import cancel_and_wait, retrieve_error, shield
 from quorate.hosts.node.datadir.folder import completion
 from quorate.hosts.node.datadir.free_pages import free_pages_bytes, is_wasteful
 from quorate.hosts.node.disk_space.reserve import DiskReserve
@@ -47,9 +47,7 @@ class Compactor:
 
     async def stop(self) -> None:
         """Cancel all work, which releases the lock. A rewrite that has started continues."""
-        self._tasks.cancel()
-        if self._tasks:
-            await asyncio.wait(self._tasks)
+        await cancel_and_wait(self._tasks)
 
     async def close(self) -> None:
         """Stop, and wait for a running rewrite. Closing its file would block the event loop."""

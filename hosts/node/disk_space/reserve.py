@@ -11,6 +11,7 @@ import math
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 from quorate.core.errors import QuorateError
@@ -44,7 +45,7 @@ class DiskReserve:
     folder: DataFolder
     disk: DiskUsage
     stores: Stores
-    is_up: Callable[[str], bool]
+    reaches: Callable[[str], bool]
     host_log: HostLog
 
     def __post_init__(self) -> None:
@@ -57,7 +58,7 @@ class DiskReserve:
         self._raft: RaftDriver | None = None
         self._is_refusal_logged = False
         self.group.requests.handle(HEADROOM, self._on_report)
-        self.group.space.adds_data = lambda command: adds_data(self.group, command)
+        self.group.space.adds_data = partial(adds_data, self.group)
 
     @property
     def is_refusing(self) -> bool:
@@ -130,7 +131,7 @@ class DiskReserve:
         self._reports = {peer: report for peer, report in self._reports.items() if report[1] > now}
         known = {peer: report[0] for peer, report in self._reports.items()}
         known[group.host_id] = self.headroom_bytes
-        voters = [voter for voter in group.voters() if voter == group.host_id or self.is_up(voter)]
+        voters = list(filter(self.reaches, group.voters()))
         ranked = sorted(((known.get(voter, math.inf), voter) for voter in voters), reverse=True)
         majority = ranked[: raft.node.configuration.quorum]
         room_bytes = majority[-1][0] if majority else self.headroom_bytes

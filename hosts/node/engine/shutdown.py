@@ -95,8 +95,7 @@ class AgentShutdown:
                     await asyncio.wait([drain], timeout=HAND_OVER_S)
                     break
         finally:
-            drain.cancel()
-            (end,) = await asyncio.gather(drain, return_exceptions=True)
+            (end,) = await cancel_and_wait([drain])
         if self._remaining() and not isinstance(end, int):
             cause = why if isinstance(end, asyncio.CancelledError) else end
             self.context.on_problem(f"not all agents could be moved: {cause}")

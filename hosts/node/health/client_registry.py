@@ -8,13 +8,13 @@ Nothing here is stored or sent until somebody asks. Rows may gain fields, but ne
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from itertools import count, islice
 from typing import Any, Final
 
-from quorate.core.errors import NotCommitted, QuorateError
+from quorate.core.errors import NotCommitted
+from quorate.core.system.tasks import answers_of
 from quorate.hosts.node.runtime.runtime import Runtime
 from quorate.hosts.queues.consumers import Consumer, ConsumerRegistry
 
@@ -112,26 +112,21 @@ class ClientRegistry:
 
     def _members(self) -> list[str]:
         runtime = self._runtime
-        return sorted({runtime.host_id, *(one.id for one in runtime.configuration.members)})
+        return sorted({runtime.host_id, *runtime.configuration.ids})
 
     async def _gather(
         self, method: str, asked: dict[str, list[Any]], timeout_s: float
     ) -> tuple[list[Row], list[str]]:
         timeout_s = min(timeout_s, ASK_MAX_S)
 
-        async def ask(host: str) -> list[Row] | None:
+        async def ask(host: str) -> list[Row]:
             if host == self._runtime.host_id:
                 return self._answers[method](*asked[host])
-            try:
-                async with asyncio.timeout(timeout_s):
-                    requests = self._runtime.group.requests
-                    return await requests.ask(host, method, asked[host], timeout_s)
-            except QuorateError, TimeoutError:  # it is unreachable
-                return None
+            return await self._runtime.group.requests.ask(host, method, asked[host], timeout_s)
 
-        answers = dict(zip(asked, await asyncio.gather(*map(ask, asked)), strict=True))
-        rows = [{"host": host, **row} for host, found in answers.items() for row in found or ()]
-        return rows, [host for host, found in answers.items() if found is None]
+        answers = await answers_of(asked, ask)
+        rows = [{"host": host, **row} for host in asked for row in answers.get(host, ())]
+        return rows, [host for host in asked if host not in answers]
 
     def _answer(self, method: str, args: list[Any]) -> object:
         try:

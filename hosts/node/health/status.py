@@ -78,15 +78,11 @@ def _member(runtime: Runtime, member: Member) -> dict[str, Any]:
         "address": member.address,
         "role": member.role,
         "leader": member.id == runtime.group.leader,
-        "connected": own or runtime.mesh.is_up(member.id),
+        "connected": runtime.is_linked(member.id),
         "version": runtime.group.versions.release_of(member.id),
         "command_version_supported": runtime.group.versions.supported_by(member.id),
         "rtt_ms": None if rtt_s is None else round(rtt_s * 1000, 3),
-        "match_index": raft.journal.last_index
-        if own
-        else None
-        if progress is None
-        else progress.match,
+        "match_index": raft.journal.last_index if own else progress and progress.match,
     }
 
 

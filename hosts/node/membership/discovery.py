@@ -39,9 +39,8 @@ async def discover(runtime: Runtime, name: str) -> None:
 
 
 def _misses_somebody(runtime: Runtime) -> bool:
-    members = runtime.configuration.members
-    reached = all(one.id == runtime.host_id or runtime.mesh.is_up(one.id) for one in members)
-    return not (members and reached and runtime.own_address.address)
+    members = runtime.configuration.ids
+    return not (members and all(map(runtime.is_linked, members)) and runtime.own_address.address)
 
 
 async def _resolve_peers(

@@ -9,6 +9,7 @@ from typing import Any, Final
 from quorate.core.errors import MembershipRefused, NoLeader, QuorateError, Refused, Unavailable
 from quorate.core.group.group import Group
 from quorate.core.raft.members import Change
+from quorate.core.system.tasks import loop_countdown
 
 CHANGE: Final = "change_members"
 RETRY_S: Final = 0.1
@@ -24,21 +25,20 @@ async def ask_leader(
     Raises:
         MembershipRefused, NoLeader, OutcomeUnknown: The request did not succeed.
     """
-    loop = asyncio.get_running_loop()
-    until = loop.time() + timeout_s
+    left = loop_countdown(timeout_s)
     error: QuorateError = NoLeader("no leader is known")
-    while (left := until - loop.time()) > 0:
+    while left():
         check()
         if group.leader is not None:
             try:
-                return await group.requests.ask(group.leader, method, args, left)
+                return await group.requests.ask(group.leader, method, args, left())
             except Refused as refused:
                 raise MembershipRefused(str(refused)) from refused
             except Unavailable as unavailable:
                 if unavailable.outcome != "not_applied":
                     raise
                 error = unavailable
-        await asyncio.sleep(min(RETRY_S, max(0.0, until - loop.time())))
+        await asyncio.sleep(min(RETRY_S, left()))
     raise error
 
 

@@ -6,6 +6,7 @@ This is the last step of a stop, because only a member can release its locks, ag
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Final
 
 from quorate.core.calls.retry import OutcomeTracker
@@ -18,6 +19,7 @@ from quorate.core.errors import (
     Timeout,
 )
 from quorate.core.group.command_versions import NAMESPACE
+from quorate.core.system.clock import countdown
 from quorate.hosts.agents.model.departure import Phase
 from quorate.hosts.node.membership.former_members import LEAVING
 from quorate.hosts.node.membership.leader_requests import RETRY_S, ask_leader
@@ -56,8 +58,8 @@ async def leave_cluster(runtime: Runtime, members: Members) -> None:
 
 
 async def _leave(runtime: Runtime, timeout_s: float) -> None:
-    journal, now = runtime.folder.journal, runtime.clock.monotonic
-    until, earlier_ticket = now() + timeout_s, journal.ticket
+    journal, left = runtime.folder.journal, countdown(runtime.clock, timeout_s)
+    earlier_ticket = journal.ticket
     ticket = runtime.dependencies.fresh_bytes(TICKET_BYTES).hex()
     try:  # The cluster has the ticket first, so that an operator's removal can revoke it.
         kv = KV(runtime.group, NAMESPACE)
@@ -68,35 +70,35 @@ async def _leave(runtime: Runtime, timeout_s: float) -> None:
     journal.set_ticket(ticket)
     runtime.departure.expects_removal = True
     try:
-        await _flush(runtime, until)
-        await _ask(runtime, until)
+        await _flush(runtime, left)
+        await _ask(runtime, left)
     except QuorateError as error:
         if error.outcome == "not_applied":  # an operator's removal of this member must be final
             journal.set_ticket(earlier_ticket)
-            await _flush(runtime, now() + FLUSH_TIMEOUT_S)
+            await _flush(runtime, countdown(runtime.clock, FLUSH_TIMEOUT_S))
         raise
 
 
-async def _ask(runtime: Runtime, until: float) -> None:
+async def _ask(runtime: Runtime, left: Callable[[], float]) -> None:
     """Ask to be removed. The leader may stop at the same time, so its successor is asked too."""
-    group, now = runtime.group, runtime.clock.monotonic
+    group = runtime.group
     with OutcomeTracker() as outcome:
         while not (outcome.may_be_applied and group.is_removed()):
             try:
-                await ask_leader(group, LEAVE, [], until - now(), group.check_running)
+                await ask_leader(group, LEAVE, [], left(), group.check_running)
                 return
             except OutcomeUnknown:
-                if now() >= until:
+                if not left():
                     raise
                 outcome.may_be_applied = True
                 await asyncio.sleep(RETRY_S)
 
 
-async def _flush(runtime: Runtime, until: float) -> None:
+async def _flush(runtime: Runtime, left: Callable[[], float]) -> None:
     journal = runtime.folder.journal
     staged = journal.staged_seq
     runtime.raft.wake()
     while journal.durable_seq < staged:
-        if runtime.clock.monotonic() >= until:
+        if not left():
             raise Timeout("its disk did not write in time")
         await asyncio.sleep(POLL_S)

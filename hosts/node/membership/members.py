@@ -32,7 +32,7 @@ from quorate.core.group.command_versions import NAMESPACE
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.rpc import Reply
 from quorate.core.raft.members import MEMBERS_MAX, Change, Member, NotNow, address_hint
-from quorate.core.system.tasks import answers_of
+from quorate.core.system.tasks import answers_of, loop_countdown
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.node.bootstrap.addresses import check_dialled
 from quorate.hosts.node.membership.client_redirect import ClientRedirector
@@ -152,8 +152,7 @@ class Members(PublicApi):
         once, thing = self._group.once, f"member\0{host_id}\0add"
 
         async def attempt(left_s: float) -> Member:
-            now = asyncio.get_running_loop().time
-            until = now() + left_s
+            left = loop_countdown(left_s)
             if request_id is not None:
                 await self._group.read_point("linearizable", left_s)
                 if once.is_done(thing, request_id):
@@ -166,15 +165,15 @@ class Members(PublicApi):
             try:
                 await self._change(Change("add", host_id, address, joins), left_s)
             except MembershipRefused:
-                await self._group.read_point("linearizable", max(0.0, until - now()))
+                await self._group.read_point("linearizable", left())
                 if (present := self.get(host_id)) is None or present.address != address:
                     raise
                 if role == "learner":
                     return present
                 if present.role == "learner":
-                    await self._change(Change("renew", host_id), until - now())
+                    await self._change(Change("renew", host_id), left())
             try:
-                member = await self._wait_role(host_id, role, until - now())
+                member = await self._wait_role(host_id, role, left())
             except MembershipRefused:
                 if present is None or present.role == "staging":
                     with OutcomeTracker(may_be_applied=True):
@@ -182,9 +181,9 @@ class Members(PublicApi):
                 raise
             with OutcomeTracker(may_be_applied=True):
                 if request_id is not None:
-                    await once.first(thing, request_id, True, max(0.0, until - now()))
+                    await once.first(thing, request_id, True, left())
                 if role == "voter":
-                    await wait_for_share(self._runtime, host_id, (until - now()) / 2)
+                    await wait_for_share(self._runtime, host_id, left() / 2)
             return member
 
         return await self._again(
@@ -270,31 +269,29 @@ class Members(PublicApi):
         await self._again(attempt, {"timeout": seconds, "request_id": request_id, "retry": retry})
 
     async def _remove(self, host_id: str, timeout_s: float, *, force: bool) -> None:
-        now = asyncio.get_running_loop().time
-        until = now() + timeout_s
+        left = loop_countdown(timeout_s)
         if not force:
             await self.check_removal(host_id, timeout_s)
         try:
             if not force:
-                left_s = until - now()
                 await asyncio.gather(
-                    self.clients.before_removing(host_id, left_s / 2),
-                    self.work.before_removing(host_id, left_s / 2, left_s),
+                    self.clients.before_removing(host_id, left() / 2),
+                    self.work.before_removing(host_id, left() / 2, left()),
                 )
-                await self.keys.before_removing(host_id, until - now())
+                await self.keys.before_removing(host_id, left())
                 if self._group.leader == host_id:
                     with suppress(QuorateError):  # a leader can also commit its own removal
-                        await self._transfer(None, min(TRANSFER_TIMEOUT_S, (until - now()) / 2))
+                        await self._transfer(None, min(TRANSFER_TIMEOUT_S, left() / 2))
             if leaving := self.voters.stored(LEAVING + host_id):
                 record = {**leaving, "removed": True}
                 kv = KV(self._group, NAMESPACE)
-                await kv.put(LEAVING + host_id, record, timeout=max(RETRY_S, until - now()))
-            await self._change(Change("remove", host_id, force=force), until - now())
+                await kv.put(LEAVING + host_id, record, timeout=max(RETRY_S, left()))
+            await self._change(Change("remove", host_id, force=force), left())
         except QuorateError:
             self.work.after_failed_removal(host_id)
             raise
         if host_id != self._me:
-            await forget_host(self._runtime, host_id, max(0.0, until - now()), has_left=False)
+            await forget_host(self._runtime, host_id, left(), has_left=False)
 
     async def check_removal(self, host_id: str, timeout_s: float) -> None:
         """Raise the error with which the leader would refuse to remove a voter now."""
@@ -458,12 +455,12 @@ class Members(PublicApi):
             await self.remove(old, **change)
 
         with OutcomeTracker() as outcome:
-            if self.get(old) and not self._is_reachable(old):
+            if self.get(old) and not self._runtime.reaches(old):
                 await self.add(new, address, role="learner", timeout=timeout, retry=retry)
                 outcome.may_be_applied = True
                 silent = f"host {new!r} does not answer, so it has replaced no member yet"
                 await self._seen(
-                    lambda: self._is_reachable(new) or None,
+                    lambda: self._runtime.reaches(new) or None,
                     timeout or CHANGE_TIMEOUT_S,
                     f"{silent}. {address_hint(new)}",
                 )
@@ -473,9 +470,6 @@ class Members(PublicApi):
             if self.get(old):
                 await remove_old()
         return member
-
-    def _is_reachable(self, host_id: str) -> bool:
-        return host_id == self._me or self._runtime.relay.is_up(host_id)
 
     async def transfer(
         self,
@@ -519,16 +513,15 @@ class Members(PublicApi):
     async def _transfer(self, to: str | None, timeout_s: float) -> str:
         group = self._group
         before = group.leader
-        until = asyncio.get_running_loop().time() + timeout_s
+        left = loop_countdown(timeout_s)
         await ask_leader(group, TRANSFER, [to], timeout_s, self._check)
 
         def successor() -> str | None:
             wanted = group.leader == to if to is not None else group.leader != before
             return group.leader if wanted else None
 
-        left = until - asyncio.get_running_loop().time()
         what = f"the leader gave up its leadership, but {to or 'another host'} has not taken over"
-        return await self._seen(successor, left, what)
+        return await self._seen(successor, left(), what)
 
     async def _wait_role(self, host_id: str, role: str, timeout_s: float) -> Member:
         def found() -> Member | None:
@@ -540,14 +533,13 @@ class Members(PublicApi):
         what = f"host {host_id!r} has not become a {role} yet; it will once it has caught up"
         if role == "voter":
             what += f". {address_hint(host_id)}"
-        now, node = asyncio.get_running_loop().time, self._runtime.raft.node
-        until = now() + timeout_s
+        left, node = loop_countdown(timeout_s), self._runtime.raft.node
         while True:
-            member = await self._seen(found, until - now(), what)
+            member = await self._seen(found, left(), what)
             # The role is visible from the moment when the leader appends it, and may yet be lost.
             if member in node.journal.configuration_at(node.commit_index)[1].members:
                 return member
-            if now() >= until:
+            if not left():
                 raise Unavailable(what, outcome="applied")
             await asyncio.sleep(POLL_S)
 

@@ -53,7 +53,7 @@ async def find_shortage(
         if heads is None:
             heads = replica.freshness.heads([host], began)
         needed, ring = joined(held, heads or {}), replica.ring
-        up = {peer for peer in others if peer == runtime.host_id or runtime.mesh.is_up(peer)}
+        up = set(filter(runtime.is_linked, others))
         lags = {peer: _lag(_held_by(runtime, peer), needed) for peer in up}
         uncovered = _stores_without_owner(runtime, {peer for peer in up if not lags[peer]})
         is_moving = ring is None or ring.before is not None or not up <= set(ring.hosts)

@@ -7,7 +7,7 @@ from typing import Any
 
 from quorate.core.errors import QuorateError, Timeout
 from quorate.core.group.rpc import Reply, answer
-from quorate.core.system.clock import NO_TIMER
+from quorate.core.system.clock import NO_TIMER, countdown
 from quorate.hosts.agents.model.departure import Phase
 from quorate.hosts.node.membership.replica_coverage import POLL_S, find_shortage
 from quorate.hosts.node.runtime.runtime import Runtime
@@ -48,9 +48,9 @@ async def wait_for_share(runtime: Runtime, host_id: str, timeout_s: float) -> No
 
     Until then, the keys and the state of agents depend on their former owners.
     """
-    stores, until = runtime.stores, runtime.clock.monotonic() + timeout_s
+    stores, left = runtime.stores, countdown(runtime.clock, timeout_s)
     stores.refresh()
-    while stores.is_open and runtime.clock.monotonic() < until:
+    while stores.is_open and left():
         ring, others = stores.replica.ring, runtime.configuration.ids - {runtime.host_id}
         has_moved = ring is not None and ring.before is None and host_id in ring.hosts
         if has_moved or not all(map(runtime.mesh.is_up, others)):  # a move waits for every member
@@ -82,7 +82,7 @@ class HandOver:
         stores.refresh()
         if not stores.is_open or not stores.rebalancer.depends_on(host_id):
             return
-        if host_id != runtime.host_id and not runtime.mesh.is_up(host_id):
+        if not runtime.is_linked(host_id):
             return
         try:
             await runtime.group.requests.ask(host_id, HAND_OVER, [timeout_s], timeout_s)

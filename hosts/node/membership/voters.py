@@ -158,6 +158,6 @@ class Voters:
     def _lacks_voters_without(self, host_id: str) -> bool:
         runtime = self._runtime
         answering = self._answering("voter", runtime.settings.election_max_s)
-        remaining = [v for v in answering if v == runtime.host_id or runtime.mesh.is_up(v)]
+        remaining = filter(runtime.is_linked, answering)
         is_voter = runtime.configuration.is_voter(host_id)
         return is_voter and len(set(remaining) - {host_id}) < self.wanted

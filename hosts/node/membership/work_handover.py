@@ -79,12 +79,9 @@ class WorkHandOver:
         self._tasks.spawn(self._ask(host_id, STAY, [], STAY_TIMEOUT_S))
 
     async def _ask(self, host_id: str, method: str, args: list[float], timeout_s: float) -> None:
-        if self._reaches(host_id):
+        if self._runtime.reaches(host_id):
             with suppress(QuorateError):
                 await self._runtime.group.requests.ask(host_id, method, args, timeout_s)
-
-    def _reaches(self, host_id: str) -> bool:
-        return host_id == self._runtime.host_id or self._runtime.relay.is_up(host_id)
 
     def _on_request(self, peer: str, args: list[Any], reply: Reply) -> None:
         work_s, removal_s = map(float, args)

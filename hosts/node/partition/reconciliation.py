@@ -79,8 +79,8 @@ class Reconciliation:
         self._traffic: dict[str, dict[str, int]] = {
             peer: dict.fromkeys(names, 0) for peer in self.peers
         }
-        self._sent: dict[str, set[tuple[str, str]]] = {peer: set() for peer in self.peers}
-        self._received: dict[str, set[tuple[str, str]]] = {peer: set() for peer in self.peers}
+        self._counted: set[tuple[str, str, tuple[str, str]]] = set()
+        """The (peer, counter, key) that `_traffic` includes."""
 
     # --- findings ---------------------------------------------------------------------------------
 
@@ -107,9 +107,12 @@ class Reconciliation:
         """Count a key that changed here (`sent`) or on the peer (`received`), once per
         direction.
         """
-        for to, counts in ((self._sent, sent), (self._received, received)):
-            if counts and peer in to and self.outcome == "running":
-                to[peer].add(place)
+        if self.outcome != "running" or peer not in self._traffic:
+            return
+        for name, applies in (("keys_sent", sent), ("keys_received", received)):
+            if applies and (peer, name, place) not in self._counted:
+                self._counted.add((peer, name, place))
+                self._traffic[peer][name] += 1
 
     def on_exchange(self, report: initiator.Report) -> None:
         """Count a digest exchange with a peer."""
@@ -139,15 +142,9 @@ class Reconciliation:
             self._close("interrupted", why, now)
 
     def _close(self, outcome: Outcome, why: str, now: float) -> None:
-        self._count_keys()
-        self._sent, self._received = {}, {}
+        self._counted.clear()
         self.outcome, self.why = outcome, why
         self._took_s = now - self.began_at
-
-    def _count_keys(self) -> None:
-        for name, places in (("keys_sent", self._sent), ("keys_received", self._received)):
-            for peer, found in places.items():
-                self._traffic[peer][name] = len(found)
 
     def to_json(self, now: float) -> dict[str, Any]:
         """Return the report as plain values.
@@ -155,7 +152,6 @@ class Reconciliation:
         In `traffic`, the key counts are keys that changed on one side and were needed by the other.
         The exchange and byte counts cover digest exchanges only, not replication from the logs.
         """
-        self._count_keys()
         took_s = now - self.began_at if self._took_s is None else self._took_s
         return {
             "number": self.number,

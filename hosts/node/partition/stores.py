@@ -44,9 +44,8 @@ class PartitionStores:
         stores.watcher = self
 
     def _read_links(self) -> Links:
-        me, configuration = self._host.host_id, self._host.configuration
-        others = [member.id for member in configuration.members if member.id != me]
-        return links_of(self._host.mesh.reachability(), others, configuration.voters)
+        host = self._host
+        return links_of(host.mesh.reachability(), host.other_members(), host.configuration.voters)
 
     # --- events from the stores -------------------------------------------------------------------
 
@@ -62,7 +61,7 @@ class PartitionStores:
                 conflict.resolver,
                 conflict.reason,
                 None if winner is None else self._version(winner),
-                tuple(self._version(loser) for loser in conflict.losers),
+                tuple(map(self._version, conflict.losers)),
             )
         )
 
@@ -135,10 +134,8 @@ class PartitionStores:
         return reported if known is None else joined(reported, dict(known.acked))
 
     def actors_of(self, hosts: frozenset[str]) -> frozenset[int]:
-        stores = self._stores
-        if not stores.is_open:
-            return frozenset()
-        return frozenset(actor for actor, host in stores.replica.actors.items() if host in hosts)
+        actors = self._stores.replica.actors if self._stores.is_open else {}
+        return frozenset(actor for actor, host in actors.items() if host in hosts)
 
     def highs(self, store: str, key: str) -> tuple[str, Mapping[int, int]] | None:
         stores = self._stores

@@ -37,7 +37,7 @@ from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.core.storage.engine import Engine
 from quorate.core.system.clock import NO_TIMER
-from quorate.core.system.tasks import resolve
+from quorate.core.system.tasks import cancel_and_wait, resolve
 from quorate.core.values import codec
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.node.runtime.database_copies import Copies, Copy
@@ -221,5 +221,4 @@ class BackupHandler:
         """Delete all copies. Call this before the host's files are closed."""
         self._stopped = True
         await asyncio.gather(*map(self._end, list(self._served)))
-        self._tasks.cancel()
-        await self._tasks.wait()
+        await cancel_and_wait(self._tasks)

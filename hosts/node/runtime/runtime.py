@@ -218,7 +218,7 @@ class Runtime(Hooks):
         self.history = History(self.group, loop, self.stores, self.agents, self.queues)
         self.disk = DiskUsage(folder, self.stores, self.clock, self.tasks)
         self.reserve = DiskReserve(
-            self.group, folder, self.disk, self.stores, self.relay.is_up, self.host_log
+            self.group, folder, self.disk, self.stores, self.reaches, self.host_log
         )
         self.compactor = Compactor(self.disk, self.reserve, self.claims, self.host_log)
         self._takers = {
@@ -336,9 +336,8 @@ class Runtime(Hooks):
         self.driver.start()
         self.bootstrap.start(self.driver, self.mesh, self.own_address.founders())
         self.folder_check.start(self.driver)
-        for peer in self.mesh.peers:
-            if self.mesh.is_up(peer):
-                self.driver.on_peer(peer, up=True)
+        for peer in filter(self.mesh.is_up, self.mesh.peers):
+            self.driver.on_peer(peer, up=True)
         self._waker = self.dependencies.make_waking(self.loop, self._on_woke)
         self.digests.start()
         self.request_keeper.start()
@@ -564,8 +563,7 @@ class Runtime(Hooks):
 
     def _check_quorum(self, *, has_link_failed: bool = False) -> None:
         self.partition.on_links()
-        voters = self.configuration.voters
-        reached = sum(voter == self.host_id or self.mesh.is_up(voter) for voter in voters)
+        reached = sum(map(self.is_linked, self.configuration.voters))
         has_majority = reached >= self.configuration.quorum
         self._leader_poll.cancel()
         if has_majority:
@@ -613,8 +611,16 @@ class Runtime(Hooks):
     def _members_to_compare(self) -> tuple[list[str], tuple[str, ...]]:
         return self.other_members(), self.configuration.voters
 
+    def is_linked(self, host_id: str) -> bool:
+        """Return whether a host is this one, or this one has a direct link to it."""
+        return host_id == self.host_id or self.mesh.is_up(host_id)
+
+    def reaches(self, host_id: str) -> bool:
+        """Like `is_linked`, but a route through another host also counts."""
+        return host_id == self.host_id or self.relay.is_up(host_id)
+
     def other_members(self) -> list[str]:
-        return [member.id for member in self.configuration.members if member.id != self.host_id]
+        return sorted(self.configuration.ids - {self.host_id})
 
     # --- shutdown ---------------------------------------------------------------------------------
 

@@ -47,6 +47,7 @@ class StoreHost(Protocol):
     configuration: Configuration
 
     def on_fatal(self, error: BaseException) -> None: ...
+    def other_members(self) -> list[str]: ...
 
 
 class StoreNotifier(RebalancerHooks):

@@ -113,24 +113,19 @@ class Stores(StoreNotifier):
             CorruptStorage, StorageFailed, WrongDataFolder, Unavailable: The stores cannot be
             opened.
         """
-        return self._opened().request_handler
+        return self.parts.request_handler
 
     @property
     def replica(self) -> StoreReplica:
-        return self._opened().replica
+        return self.parts.replica
 
     @property
     def exchange(self) -> Exchange:
-        return self._opened().exchange
+        return self.parts.exchange
 
     @property
     def rebalancer(self) -> Rebalancer:
-        return self._opened().rebalancer
-
-    @property
-    def parts(self) -> StoreParts:
-        """All components, for backups."""
-        return self._opened()
+        return self.parts.rebalancer
 
     async def key_versions(self, name: str, key: str) -> list[KeyVersion] | None:
         """Return a key's version on its reachable owners, or None if there is no such store."""
@@ -142,7 +137,7 @@ class Stores(StoreNotifier):
         """Open the stores if the data folder or the group has any."""
         folder = self._host.folder
         if self._open is None and (has_definitions(folder.state.machine) or folder.has_stores):
-            self._opened()
+            _ = self.parts  # this opens them
 
     def refresh(self) -> None:
         """Take the ring and the store definitions from the group's state at once."""
@@ -185,7 +180,8 @@ class Stores(StoreNotifier):
             self.refresh()
         reply(self._host.group.applied_index)
 
-    def _opened(self) -> StoreParts:
+    @property
+    def parts(self) -> StoreParts:
         found = self._open
         if found is None:
             host = self._host
@@ -200,9 +196,8 @@ class Stores(StoreNotifier):
             found.replica.start()
             found.rebalancer.start()
             found.plane.spawn(TombstoneCollector(found.plane).run(), "collect strong tombstones")
-            for peer in host.mesh.peers:
-                if host.mesh.is_up(peer):
-                    found.on_peer(peer, up=True)
+            for peer in filter(host.mesh.is_up, host.mesh.peers):
+                found.on_peer(peer, up=True)
             self._on_beat()
             for tell in self.when_opened:
                 tell()
@@ -281,7 +276,7 @@ class Stores(StoreNotifier):
         """Handle a store message. Raises `ProtocolError` if it is malformed."""
         if not self._stopped:
             try:
-                stores = self._opened()
+                stores = self.parts
             except StorageFull:
                 return  # no disk space to open the stores; the sender will resend
             try:
@@ -311,8 +306,7 @@ class Stores(StoreNotifier):
 
     def on_configuration(self, configuration: Configuration) -> None:
         self._check_started()
-        if self._open is not None:
-            self._take_members(configuration)
+        self._take_members(configuration)
 
     def _take_members(self, configuration: Configuration) -> None:
         stores = self._open
@@ -326,7 +320,7 @@ class Stores(StoreNotifier):
         """Handle newly applied Raft entries, or an installed snapshot."""
         if self._open is not None:
             self._open.plane.on_strong_applied(is_snapshot=is_snapshot)
-            events = self._host.folder.state.machine.entry_events
+            events = self._host.group.machine.entry_events
             keys = events[3::EVENT_FIELDS] if NAMESPACE in events[2::EVENT_FIELDS] else ()
             changed = is_snapshot or (keys and any(key.startswith(KEY_PREFIX) for key in keys))
             if changed and not self._stopped:
@@ -338,7 +332,7 @@ class Stores(StoreNotifier):
     def _check_now(self) -> None:
         """Apply changes to the ring record and the store definitions."""
         self._check_timer = NO_TIMER
-        stores, machine = self._open, self._host.folder.state.machine
+        stores, machine = self._open, self._host.group.machine
         if stores is None or self._stopped or machine.revision == self._checked_at:
             return
         self._checked_at = machine.revision
@@ -388,7 +382,7 @@ class Stores(StoreNotifier):
             return
         proposal = stores.coordinator.propose()
         if proposal is not None:
-            row = self._host.folder.state.machine.kv_get(RING_KEY, NAMESPACE)
+            row = self._host.group.machine.kv_get(RING_KEY, NAMESPACE)
             revision = 0 if row is None else row.mod_revision
             work = self._write_ring(proposal.ring, revision)
             self._proposing = stores.plane.spawn(work, "write the ring")

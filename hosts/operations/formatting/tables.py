@@ -91,12 +91,7 @@ def members(rows: Iterable[Mapping[str, Any]], leader: str | None = None) -> str
         (
             (
                 f"{row['id']} *" if row["id"] == leader else row["id"],
-                row.get("role"),
-                row.get("address"),
-                row.get("match_index"),
-                row.get("lag"),
-                row.get("admin"),
-                row.get("version"),
+                *map(row.get, ("role", "address", "match_index", "lag", "admin", "version")),
                 ", ".join(row.get("states", ())) or CONNECTED.get(row.get("connected")),
             )
             for row in rows
