@@ -81,14 +81,15 @@ def install() -> None:
             _relays.append(writer)
             faulthandler.unregister(signal.SIGTERM)  # a handler may have displaced an earlier relay
             faulthandler.register(signal.SIGTERM, writer, all_threads=False)
-            _thread.start_new_thread(_relay, (reader,))
+            _thread.start_new_thread(_relay, (reader, writer))
 
 
-def _relay(reader: socket.socket) -> None:
-    with reader:
+def _relay(reader: socket.socket, writer: socket.socket) -> None:
+    # Only this thread closes `writer`, because `faulthandler` may still be writing to its number.
+    with reader, writer:
         reader.setblocking(True)  # whatever the program's default timeout
         if reader.recv(1):
-            _drain_and_end()
+            _end_after(*_begin_drains())
 
 
 def _close_relays() -> None:
@@ -97,7 +98,7 @@ def _close_relays() -> None:
         faulthandler.unregister(signal.SIGTERM)
     with suppress(IndexError):  # another thread may be closing them too
         while True:
-            _relays.pop().close()
+            _relays.pop().shutdown(socket.SHUT_WR)
 
 
 def _uninstall() -> None:
@@ -110,18 +111,18 @@ def _uninstall() -> None:
 def _on_sigterm(*_: object) -> None:
     # The program's own handler may call the previous one, but decides itself when to exit.
     if signal.getsignal(signal.SIGTERM) is _on_sigterm:
-        _drain_and_end()
+        # `Thread.start` waits for the thread, and under gevent a signal handler must not wait.
+        _thread.start_new_thread(_end_after, _begin_drains())
 
 
-def _drain_and_end() -> None:
+def _begin_drains() -> tuple[list[Future[None]], float]:
+    """Return the drains and the seconds to wait for them. Without any, end the process."""
     _uninstall()  # a second SIGTERM ends the process at once
     found = [(one, loop) for one, loop in busy() if loop.is_running()]
     drains = [asyncio.run_coroutine_threadsafe(one.drain(), loop) for one, loop in found]
     if not drains:
         signal.raise_signal(signal.SIGTERM)
-    timeout_s = max((one.grace_s for one, _ in found), default=0) + AFTER_GRACE_S
-    # `Thread.start` waits for the thread, and under gevent a signal handler must not wait.
-    _thread.start_new_thread(_end_after, (drains, timeout_s))
+    return drains, max((one.grace_s for one, _ in found), default=0) + AFTER_GRACE_S
 
 
 def _end_after(drains: list[Future[None]], timeout_s: float) -> None:
