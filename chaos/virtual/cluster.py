@@ -28,7 +28,7 @@ from quorate.chaos.virtual.shared_nemesis import SharedNemesis
 from quorate.chaos.virtual.stdlib_patches import StdlibPatches
 from quorate.chaos.virtual.task_cleanup import GeneratorTracker
 from quorate.chaos.virtual.threshold_faults import THRESHOLDS
-from quorate.chaos.virtual.time import MachineClock, Process, SkippingProcess
+from quorate.chaos.virtual.time import MachineClock, SkippingProcess
 from quorate.chaos.virtual.time_skip import skip_of
 from quorate.chaos.virtual.world import HOST_IDS, World
 from quorate.core.errors import ConfigError, QuorateError, UsageError
@@ -97,7 +97,8 @@ class SharedLoop(IncarnationLoop):
         self, callback: Act, *args: Any, context: Context | None = None
     ) -> asyncio.Handle:
         handle = asyncio.Handle(callback, args, self, context)
-        self._incarnation_of(callback).call_soon(partial(self.processes.run, handle, callback))
+        incarnation = self.processes.owner(callback) or self.incarnation
+        incarnation.call_soon(partial(self.processes.run, handle, callback))
         return handle
 
     def call_at(
@@ -107,13 +108,10 @@ class SharedLoop(IncarnationLoop):
         delay_s = when - self.time()
         # A cancelled handle forgets its callback, which must not stay alive until `when`.
         timer: Any = handle
-        incarnation = self._incarnation_of(callback)
+        incarnation = self.processes.owner(callback) or self.incarnation
         event = incarnation.call_later(delay_s, lambda: self.processes.run(handle, timer._callback))
         event.skip, event.is_cancelled = skip_of(sys._getframe(1)), handle.cancelled  # pyright: ignore[reportPrivateUsage]
         return handle
-
-    def _incarnation_of(self, callback: Act) -> Process:
-        return self.processes.owner(callback) or self.incarnation
 
     def _on_task(self, task: asyncio.Task[Any]) -> None:
         self.processes.on_task(task)

@@ -12,6 +12,7 @@ import random
 import zlib
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Protocol
 
 from quorate.chaos.virtual.time import EventQueue, Incarnation
@@ -138,7 +139,7 @@ class Link:
     def pump(self) -> None:
         """Write as many queued bytes as the socket accepts."""
         connection = self.connection
-        if connection is None:
+        if connection is None or not self.lanes.has_frames:
             return
         weather = self._network.weather
         window_bytes = weather.socket_bytes_max or SOCKET_BYTES_MAX
@@ -226,7 +227,7 @@ class Network:
         if rng.random() < weather.spike_probability:
             delay += rng.random() * weather.spike_s
         at = connection.last_arrival = max(connection.last_arrival, self.queue.now + delay)
-        self.queue.after(at - self.queue.now, lambda: self._arrive(link, connection, data))
+        self.queue.after(at - self.queue.now, partial(self._arrive, link, connection, data))
 
     def _arrive(self, link: Link, connection: Connection, data: bytes) -> None:
         if connection.lost or connection.generation != link.generation:
@@ -237,7 +238,7 @@ class Network:
         target = self.hosts[link.target]
         if target.incarnation is None:
             return
-        target.incarnation.run(lambda: self._read(link, connection, data, target))
+        target.incarnation.run(partial(self._read, link, connection, data, target))
 
     def _read(self, link: Link, connection: Connection, data: bytes, target: Host) -> None:
         """The target's process reads `data` from its socket."""

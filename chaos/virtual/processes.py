@@ -15,8 +15,9 @@ import inspect
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import Context
+from functools import partial
 from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
-from typing import Any, cast
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from quorate.chaos.patches import Change
@@ -138,10 +139,9 @@ class Processes:
 
     def owner(self, callback: object) -> HostProcess | None:
         """Return the process in which a callback must run."""
-        target: Any = getattr(callback, "__self__", None)
+        target: Task | None = getattr(callback, "__self__", None)
         if isinstance(target, asyncio.Task):
-            task = cast("object", target)
-            return self._visitors.get(task) or self._owners.get(task)
+            return self._visitors.get(target) or self._owners.get(target)
         return self.current or self._home(target)
 
     @contextmanager
@@ -213,19 +213,18 @@ class Processes:
         """Run a callback of the loop, unless it would resume user code of a killed process."""
         if handle.cancelled():
             return
-        task: Any = getattr(callback, "__self__", None)
-        if not isinstance(task, asyncio.Task):
+        step: Task | None = getattr(callback, "__self__", None)
+        if not isinstance(step, asyncio.Task):
             process = self.current
             if process is None or process.killed_at is None or not _is_users(callback):
                 handle._run()
             return
-        step = cast("Task", task)
         process = self._visitors.get(step) or self._owners.get(step)
         if process is None:
             if step not in self._buried:
                 handle._run()
         elif process.paused or process is not self.current:  # it got its owner after the call
-            process.run(lambda: self.run(handle, callback))
+            process.run(partial(self.run, handle, callback))
         elif process.killed_at is None or not self._is_stopped(step, handle, callback):
             handle._run()
             if process.killed_at is not None or step.done():
@@ -241,7 +240,7 @@ class Processes:
             return False
         if self._queue.now >= process.killed_at + HOLD_S or task.cancelling():
             return False
-        process.call_later(HOLD_S / 20, lambda: self.run(handle, callback))
+        process.call_later(HOLD_S / 20, partial(self.run, handle, callback))
         return True
 
     def _settle(self, task: Task) -> None:

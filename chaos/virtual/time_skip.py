@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Mapping
+from functools import cache
 from heapq import heappush
 from types import FrameType
 from typing import TYPE_CHECKING, Any, Final
@@ -61,12 +62,17 @@ def skip_of(frame: FrameType) -> SkipEffect:
     is_sleep = False
     while (module := frame.f_globals.get("__name__", "")).startswith(LOOP_MODULES) and frame.f_back:
         frame, is_sleep = frame.f_back, is_sleep or module.startswith("asyncio.")
-    if frame.f_code is Backoff.__aexit__.__code__ and frame.f_back:  # it sleeps for its caller
-        frame = frame.f_back
-        module = frame.f_globals.get("__name__", "")
+    code = frame.f_code
+    if code is Backoff.__aexit__.__code__ and frame.f_back:  # it sleeps for its caller
+        module, code = frame.f_back.f_globals.get("__name__", ""), frame.f_back.f_code
+    return _skip_in(module, code.co_qualname, is_sleep)
+
+
+@cache
+def _skip_in(module: str, function: str, is_sleep: bool) -> SkipEffect:
     if not module.startswith(PRODUCT_MODULES):
         return SkipEffect.STOPS
-    if (function := frame.f_code.co_qualname).startswith(_CLEANUPS):
+    if function.startswith(_CLEANUPS):
         return SkipEffect.HASTENS
     is_awaited = (is_sleep and module.startswith(APPLICATION_WAITS)) or module in APPLICATION_CLOCKS
     return (
