@@ -32,6 +32,9 @@ settings.register_profile("soak", deadline=None, print_blob=True, phases=PHASES)
 settings.load_profile("soak" if os.environ.get("QUORATE_SOAK") == "1" else "same")
 hypothesis_constants.install()
 
+# This plugin comes with LangGraph, and takes a third of the startup of a nested pytest.
+os.environ["PYTEST_ADDOPTS"] = f"-p no:langsmith_plugin {os.environ.get('PYTEST_ADDOPTS', '')}"
+
 fair_time.install()
 tune_interpreter()  # these processes run almost nothing but hosts
 

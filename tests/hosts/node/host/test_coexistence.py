@@ -19,6 +19,7 @@ pytestmark = pytest.mark.sockets
 OTHERS_TESTS = """
 import gc, sys
 
+gc.callbacks.clear()  # see tests/loopback/startup_freeze.py
 BEFORE = gc.get_threshold(), gc.get_freeze_count(), sys.getswitchinterval()
 
 def test_with_a_host(quorate_cluster):
