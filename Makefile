@@ -16,10 +16,9 @@ unexport PYTHONDONTWRITEBYTECODE
 LAYERS := core hosts consistency chaos bench
 SLOWEST := --durations 30
 OMIT :=
-BY_ONE := --dist load --maxschedchunk 1
 CODE := $(LAYERS) examples tests docs/tools README.md $(wildcard quorate/*.py quorate/*.pyi)
 
-.PHONY: help setup demo docs screenshot test test-quick test-rest promtool cpu-times test-python test-frameworks test-live test-computed check check-types check-darwin check-rules soak soak-tests soak-matrix soak-load bench bench-guard stub reference lock clean
+.PHONY: help setup demo docs screenshot test test-quick test-rest test-all promtool cpu-times test-python test-frameworks test-live test-computed check check-types check-darwin check-rules soak soak-tests soak-matrix soak-load bench bench-guard stub reference lock clean
 .DEFAULT_GOAL := help
 
 help: ## list the targets
@@ -48,10 +47,13 @@ test: $(READY) ## test every layer in five minutes, with real sockets and kill -
 
 test-quick: test
 
-test-rest: $(READY) promtool ## run the other tests, including kill -9 under load and chaos runs (needs Go)
+test-rest: ## run the other tests, including kill -9 under load and chaos runs (needs Go)
+	@$(MAKE) --no-print-directory test-all OMIT=quick
+
+test-all: $(READY) promtool ## run the tests of both targets, which is faster than one after the other
 	$(PY) -m quorate chaos install-toxiproxy
-	$(PYTEST) -m "timed and not quick"
-	@$(MAKE) --no-print-directory -j2 test-live test-computed OMIT=quick
+	$(PYTEST) -m "timed$(if $(OMIT), and not $(OMIT))"
+	@$(MAKE) --no-print-directory -j2 test-live test-computed
 
 # conda-forge's prometheus has only the server. The package is unpacked, so no service starts.
 promtool: ## unpack promtool from Debian's package, for the tests of the alerts
@@ -62,7 +64,7 @@ promtool: ## unpack promtool from Debian's package, for the tests of the alerts
 	) || echo "promtool could not be installed, so the tests of the alerts are skipped"
 
 cpu-times: $(READY) ## measure the tests again, so that `make test` omits the expensive ones
-	$(MAKE) --no-print-directory check-rules test test-rest PYTEST="$(PYTEST) --record-cpu-times"
+	$(MAKE) --no-print-directory check-rules test-all PYTEST="$(PYTEST) --record-cpu-times"
 
 # Each Python version gets its own environment, such as .venv-3.16, so .venv is left as it is.
 PYTHON_VENV = .venv-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.version_info[:2])')
@@ -78,7 +80,7 @@ test-live: $(READY)
 
 # `make check` runs tests/tidy.
 test-computed: $(READY)
-	nice -n 19 $(PYTEST) -n 2 $(BY_ONE) --ignore tests/tidy -m "computed$(if $(OMIT), and not $(OMIT))" $(SLOWEST)
+	nice -n 19 $(PYTEST) -n 2 --dist worksteal --ignore tests/tidy -m "computed$(if $(OMIT), and not $(OMIT))" $(SLOWEST)
 
 check: $(READY) ## lint, format, strict types, layer rules, the documentation site
 	$(PY) -m ruff check $(CODE)
