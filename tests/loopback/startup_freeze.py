@@ -2,7 +2,7 @@
 
 The collector would scan them several times during the imports, and again at exit. That takes a
 quarter of the time of a short process, and the tests start hundreds. A program that observes the
-collector calls `gc.callbacks.clear()` first.
+collector calls `gc.callbacks.clear()` and `gc.unfreeze()` first.
 """
 
 import gc

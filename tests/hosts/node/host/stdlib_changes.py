@@ -81,6 +81,7 @@ async def use_a_host(quorate, folder):
 
 def main():
     gc.callbacks.clear()  # see tests/loopback/startup_freeze.py
+    gc.unfreeze()
     import_standard_library()
     import_module("typing_extensions")  # aiohttp needs it, and it extends `typing` by design
     callables, settings = standard_callables(), process_settings()

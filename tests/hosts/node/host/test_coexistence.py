@@ -20,6 +20,7 @@ OTHERS_TESTS = """
 import gc, sys
 
 gc.callbacks.clear()  # see tests/loopback/startup_freeze.py
+gc.unfreeze()
 BEFORE = gc.get_threshold(), gc.get_freeze_count(), sys.getswitchinterval()
 
 def test_with_a_host(quorate_cluster):
