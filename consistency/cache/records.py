@@ -6,9 +6,10 @@ dependency before the computation. An undecodable record counts as a miss, not a
 
 from __future__ import annotations
 
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import Refused, UsageError
+from quorate.core.structures.shapes import as_list
 from quorate.core.values import codec
 from quorate.core.values.value_checks import writable
 
@@ -93,30 +94,22 @@ def encode_failure(failure: ComputeFailure) -> bytes:
 
 def decode(value: Any) -> Entry | Flight | ComputeFailure | None:
     """Parse a record from a decoded value, or return None."""
-    if not isinstance(value, list):
+    row = as_list(value)
+    if row[:1] != [FORMAT]:
         return None
-    row = cast("list[Any]", value)
-    try:
-        if row[0] != FORMAT:
+    match row[1:]:
+        case ["e", bytes(data), failed, int(at_ms), int(ttl_ms), int(stale_ms), host, seen]:
+            try:
+                depends_on = tuple(DependencyVersion(*one) for one in seen)
+            except TypeError:
+                return None
+            return Entry(data, bool(failed), at_ms, ttl_ms, stale_ms, host, depends_on)
+        case ["f", bytes(id_), host]:
+            return Flight(id_, host)
+        case ["x", flight, kind, text]:
+            return ComputeFailure(flight, kind, text)
+        case _:
             return None
-        if row[1] == "e":
-            return _entry(row[2:])
-        if row[1] == "f":
-            id_, host = row[2:]
-            return Flight(id_, host) if isinstance(id_, bytes) else None
-        return ComputeFailure(*row[2:]) if row[1] == "x" else None
-    except IndexError, TypeError, ValueError:
-        return None
-
-
-def _entry(row: list[Any]) -> Entry | None:
-    value, failed, at_ms, ttl_ms, stale_ms, host, seen = row
-    numbers = (at_ms, ttl_ms, stale_ms)
-    if not isinstance(value, bytes) or not all(isinstance(number, int) for number in numbers):
-        return None
-    return Entry(
-        value, bool(failed), *numbers, host, tuple(DependencyVersion(*one) for one in seen)
-    )
 
 
 def decode_bytes(data: bytes) -> Entry | Flight | ComputeFailure | None:

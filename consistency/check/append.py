@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple
 
 from quorate.consistency.check import cycles, shrink
 from quorate.consistency.check.graph import Graph
@@ -331,11 +331,11 @@ def project(operations: Sequence[Operation]) -> list[Operation]:
         else:
             answers = [
                 [*step[:2], _only(step[1], step[2], names)] if step[0] == "r" else step
-                for step in cast("list[list[Any]]", op.result)
+                for step in op.result
             ]
             kept.append(replace(op, result=answers))
     return kept
 
 
 def _only(key: Any, elements: Any, names: set[Name]) -> list[Any]:
-    return [e for e in cast("list[Any]", elements or []) if (key, freeze(e)) in names]
+    return [e for e in elements or () if (key, freeze(e)) in names]

@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.check import sets_and_counters
 from quorate.consistency.check.history import History, Key, Operation
@@ -125,9 +125,8 @@ def _diverged(one: KeyHistory) -> Iterator[Anomaly]:
 
 
 def _same(one: Any, other: Any, *, unordered: bool) -> bool:
-    if unordered and isinstance(one, list | tuple | set) and isinstance(other, list | tuple | set):
-        left, right = cast("list[Any]", one), cast("list[Any]", other)
-        return Counter(map(freeze, left)) == Counter(map(freeze, right))
+    if unordered and all(isinstance(value, list | tuple | set) for value in (one, other)):
+        return Counter(map(freeze, one)) == Counter(map(freeze, other))
     return freeze(one) == freeze(other)
 
 

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator
-from typing import Any, Literal, cast
+from typing import Any, Literal, NoReturn
 
 from quorate.consistency.check.history import Event, History, MalformedHistory, pair
 from quorate.consistency.check.values import Actor, is_a, named_versions
+from quorate.core.structures.shapes import as_list, is_dict
 
 LINE_BYTES_MAX = 16 * 1024 * 1024
 TYPES: dict[str, Literal["invoke", "ok", "fail", "unknown"]] = {
@@ -102,9 +103,9 @@ def _event(line: str | bytes, number: int) -> Event:
         raise MalformedHistory(
             f"line {number}: not JSON ({error}): every line is one event as an object"
         ) from None
-    if not isinstance(body, dict):
+    if not is_dict(body):
         raise MalformedHistory(f"line {number}: an event must be a JSON object, not {_kind(body)}")
-    return _fields(cast("dict[str, Any]", body), number)
+    return _fields(body, number)
 
 
 def _no_constant(text: str) -> None:
@@ -125,7 +126,7 @@ def _fields(body: dict[str, Any], number: int) -> Event:
             raise MalformedHistory(
                 f"line {number}: unknown field {name!r}: an event has {', '.join(FIELDS)}"
             )
-    type_ = TYPES.get(body.get("type")) if isinstance(body.get("type"), str) else None  # type: ignore[arg-type]
+    type_ = TYPES.get(str(body.get("type")))
     if type_ is None:
         raise MalformedHistory(
             f"line {number}: 'type' is {body.get('type')!r}: one of {', '.join(TYPES)}"
@@ -133,17 +134,19 @@ def _fields(body: dict[str, Any], number: int) -> Event:
     for name in TEXTS:
         if not isinstance(body.get(name, ""), str | None):
             _wrong(number, name, "text", body[name])
-    process, time, key = body.get("process"), body.get("time"), body.get("key")
+    process: Any = body.get("process")
+    time: Any = body.get("time")
+    key = body.get("key")
     if not is_a(process, int, str):
         _wrong(number, "process", "a number or a name", process)
-    if not is_a(time, int, float) or cast("float", time) < 0:
+    if not is_a(time, int, float) or time < 0:
         _wrong(number, "time", "nanoseconds (integer) or seconds (float) from 0 on", time)
     if key is not None and not is_a(key, int, str):
         _wrong(number, "key", "a name or a number", key)
     return Event(
         type_,
-        cast("int | str", process),
-        cast("int | float", time),
+        process,
+        time,
         body.get("f") or "",
         key,
         body.get("value"),
@@ -159,25 +162,25 @@ def _fields(body: dict[str, Any], number: int) -> Event:
     )
 
 
-def _wrong(number: int, name: str, wanted: str, value: Any) -> None:
+def _wrong(number: int, name: str, wanted: str, value: Any) -> NoReturn:
     raise MalformedHistory(f"line {number}: {name!r} must be {wanted}, not {value!r}")
 
 
 def _witness(value: Any, number: int) -> tuple[int, ...] | None:
     if value is None:
         return None
-    parts: list[Any] = cast("list[Any]", value) if isinstance(value, list) else []
+    parts = as_list(value)
     if len(parts) not in (2, 3) or not all(is_a(part, int) and part >= 0 for part in parts):
-        _wrong(number, "witness", "[term, index] or [term, index, place]", cast("Any", value))
+        _wrong(number, "witness", "[term, index] or [term, index, place]", value)
     return tuple(parts)
 
 
 def _dot(value: Any, number: int) -> tuple[Actor, int] | None:
     if value is None:
         return None
-    parts: list[Any] = cast("list[Any]", value) if isinstance(value, list) else []
+    parts = as_list(value)
     if len(parts) != 2 or not is_a(parts[0], int, str) or not is_a(parts[1], int):
-        _wrong(number, "dot", "[actor, seq]", cast("Any", value))
+        _wrong(number, "dot", "[actor, seq]", value)
     return (_actor(parts[0]), parts[1])
 
 
@@ -185,12 +188,9 @@ def _versions(body: dict[str, Any], name: str, number: int) -> dict[Actor, int] 
     value = body.get(name)
     if value is None:
         return None
-    items = cast("dict[str, Any]", value)
-    if not isinstance(value, dict) or not all(
-        is_a(seq, int) and seq >= 0 for seq in items.values()
-    ):
-        _wrong(number, name, "an object of actor: seq", items)
-    return {_actor(actor): seq for actor, seq in items.items()}
+    if not is_dict(value) or not all(is_a(seq, int) and seq >= 0 for seq in value.values()):
+        _wrong(number, name, "an object of actor: seq", value)
+    return {_actor(actor): seq for actor, seq in value.items()}
 
 
 def _actor(value: int | str) -> Actor:

@@ -16,7 +16,7 @@ is 0 for a missing key and increases by 1 with each put. A missing result is not
 from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.check.graph import root_of
 from quorate.consistency.check.history import NEVER, Operation
@@ -24,7 +24,8 @@ from quorate.consistency.check.model import Compiled, Rounds
 from quorate.consistency.check.validation import listed, malformed, pair, rows
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly
-from quorate.consistency.check.wgl import Code, State
+from quorate.consistency.check.wgl import State
+from quorate.core.structures.shapes import as_dict, is_dict
 
 ANY = ("any",)
 """The placeholder for a result that was not recorded. No frozen value equals it."""
@@ -39,10 +40,9 @@ OPERATORS = {"value": ("=", "!="), "exists": ("=", "!="), "version": ("=", "!=",
 SINGLE = ("get", "put", "delete", "cas")
 
 
-def step(state: State, code: Code) -> State | None:
+def step(slots: tuple[Slot, ...], code: KvCode) -> State | None:
     """The state after the operation, or None if the state contradicts its answer."""
-    slots = cast("tuple[Slot, ...]", state)
-    compares, then, otherwise, held = cast("KvCode", code)
+    compares, then, otherwise, held = code
     holds = all(_holds(slots, compare) for compare in compares)
     if held is not None and holds != held:
         return None
@@ -81,8 +81,7 @@ def _holds(slots: tuple[Slot, ...], compare: Compare) -> bool:
         return present == operand
     if operator == "!=":
         return present != operand
-    wanted = cast("int", operand)
-    return present < wanted if operator == "<" else present > wanted
+    return present < operand if operator == "<" else present > operand
 
 
 class KeyValue:
@@ -143,7 +142,7 @@ class KeyValue:
         used = {op.id for op in compiled.operations}
         reads = [op for op, r in zip(compiled.operations, compiled.reads, strict=True) if r]
         first = [[op] for op in operations if op.id not in used] + [[op] for op in reads]
-        codes = cast("list[KvCode]", compiled.codes)
+        codes = compiled.codes
         if not _plain(codes):
             return [first]
         seen = _seen(codes)
@@ -224,8 +223,8 @@ def keys_of(op: Operation) -> list[Any]:
 
 
 def _branches(op: Operation) -> tuple[list[list[Any]], list[list[Any]], list[list[Any]]]:
-    body = cast("dict[str, Any]", op.value) if isinstance(op.value, dict) else {"": None}
-    if not set(body) <= {"compare", "then", "else"}:
+    body = op.value
+    if not is_dict(body) or not set(body) <= {"compare", "then", "else"}:
         raise malformed(op, 'a txn takes {"compare": [...], "then": [...], "else": [...]}')
     wanted = "a compare is [key, target, operator, operand]"
     compares = rows(op, body.get("compare", []), wanted, key_at=0)
@@ -269,7 +268,7 @@ def _txn_code(op: Operation, slots: dict[Any, int]) -> KvCode:
     held: bool | None = None
     results: list[Any] | None = None
     if op.outcome == "ok":
-        answer = cast("dict[str, Any]", op.result) if isinstance(op.result, dict) else {}
+        answer = as_dict(op.result)
         held = answer.get("held")
         if not isinstance(held, bool):
             raise malformed(op, 'a txn must return {"held": true or false, "results": [...]}')

@@ -7,7 +7,7 @@ starts as None. An unknown operation may take effect at any time after its invoc
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.check import unique_registers
 from quorate.consistency.check.graph import root_of
@@ -16,7 +16,7 @@ from quorate.consistency.check.model import Compiled, Rounds
 from quorate.consistency.check.validation import malformed, pair
 from quorate.consistency.check.values import ValueInterner
 from quorate.consistency.check.verdict import Anomaly
-from quorate.consistency.check.wgl import Code, State
+from quorate.consistency.check.wgl import State
 
 READ, WRITE, SWAP, KEPT, MAYBE = range(5)
 """A read, a write, and a cas that succeeded, failed or has an unknown outcome."""
@@ -24,9 +24,9 @@ RegisterCode = tuple[int, int, int]
 """(what, value read, written or expected, new value)"""
 
 
-def step(state: State, code: Code) -> State | None:
+def step(state: State, code: RegisterCode) -> State | None:
     """Return the next state, or None if the state contradicts the result. States are value IDs."""
-    what, value, new = cast("RegisterCode", code)
+    what, value, new = code
     if what == READ:
         return state if value == state else None
     if what == WRITE:
@@ -57,7 +57,7 @@ class Register:
         reads = [code[0] in (READ, KEPT) for code in codes]
         needs = [value if what in (READ, SWAP) else None for what, value, _ in codes]
         gives = [_gives(code) for code in codes]
-        return Compiled(kept, list[Code](codes), reads, initial, step, needs, gives)
+        return Compiled(kept, codes, reads, initial, step, needs, gives)
 
     def _codes(
         self, operations: Sequence[Operation], numbers: ValueInterner

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from dataclasses import dataclass, field
-from typing import Any, cast
 
 from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.timeline import cite
@@ -21,6 +20,7 @@ from quorate.consistency.check.validation import malformed, number
 from quorate.consistency.check.values import Actor, Versions
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.consistency.check.version_vectors import VersionVectors, is_read, is_write
+from quorate.core.structures.shapes import as_dict, is_dict, is_list
 
 
 @dataclass(slots=True)
@@ -72,19 +72,16 @@ def check(
 
 
 def _unreachable(op: Operation) -> list[Actor]:
-    if not isinstance(op.value, dict):
-        return []
-    actors: object = cast("dict[str, Any]", op.value).get("unreachable", [])
-    if not isinstance(actors, list):
+    actors = as_dict(op.value).get("unreachable", [])
+    if not is_list(actors):
         raise malformed(op, f'"unreachable" must be a list of actors: {actors!r:.60}')
-    return cast("list[Actor]", actors)
+    return actors
 
 
 def _bound(
     op: Operation, bound_ms: float | None, bound_versions: int | None
 ) -> tuple[float | None, int | None]:
-    if isinstance(op.value, dict):
-        own = cast("dict[str, Any]", op.value)
+    if is_dict(own := op.value):
         wanted = 'the bound of a read is {"ms": ..., "versions": ...} of numbers'
         bound_ms = number(op, own.get("ms", bound_ms), wanted)
         own_versions = number(op, own.get("versions", bound_versions), wanted)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.check.history import NEVER, History, Operation
 from quorate.consistency.check.values import named_versions, show
+from quorate.core.structures.shapes import is_dict, is_list_or_tuple
 from quorate.core.structures.text_table import table_lines
 
 OPERATIONS_SHOWN_MAX = 40
@@ -34,33 +35,34 @@ def describe(operation: Operation) -> str:
         ("shown", named_versions(operation.shown)),
     ):
         if value is not None:
-            parts.append(f"{name} {value if isinstance(value, str) else show(value)}")
+            parts.append(f"{name} {_word(value)}")
     return " ".join(parts)
 
 
 def _transaction(operation: Operation) -> str:
     """`[append x 1, r y [2]]`, or `if [...] then [...] else [...] -> held [...]`."""
-    value: Any = operation.value
-    if not isinstance(value, dict):
-        return f"txn {_steps(operation.result if operation.outcome == 'ok' else value)}"
-    body = cast("dict[str, Any]", value)
+    body = operation.value
+    if not is_dict(body):
+        return f"txn {_steps(operation.result if operation.outcome == 'ok' else body)}"
     words = {"compare": "if", "then": "then", "else": "else"}
     parts = [f"{words[name]} {_steps(body[name])}" for name in words if body.get(name)]
-    if isinstance(operation.result, dict):
-        answer = cast("dict[str, Any]", operation.result)
+    if is_dict(answer := operation.result):
         held = "held" if answer.get("held") else "not held"
         parts.append(f"-> {held} {show(answer.get('results'))}")
     return f"txn {' '.join(parts)}"
 
 
 def _steps(value: Any) -> str:
-    steps = cast("list[Any]", value) if isinstance(value, list | tuple) else []
     texts = [
-        " ".join(word if isinstance(word, str) else show(word) for word in cast("list[Any]", step))
-        for step in steps
-        if isinstance(step, list | tuple)
+        " ".join(map(_word, step))
+        for step in (value if is_list_or_tuple(value) else ())
+        if is_list_or_tuple(step)
     ]
     return f"[{', '.join(texts)}]"
+
+
+def _word(value: object) -> str:
+    return value if isinstance(value, str) else show(value)
 
 
 def timeline(history: History) -> list[str]:

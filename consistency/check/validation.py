@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.check.history import MalformedHistory, Operation
 from quorate.consistency.check.values import is_a, show
+from quorate.core.structures.shapes import is_list_or_tuple
 
 
 def malformed(op: Operation, text: str) -> MalformedHistory:
@@ -14,9 +15,9 @@ def malformed(op: Operation, text: str) -> MalformedHistory:
 
 def listed(op: Operation, value: Any, wanted: str) -> list[Any]:
     """Return `value` as a list. `wanted` describes the expected shape for the error message."""
-    if not isinstance(value, list | tuple):
+    if not is_list_or_tuple(value):
         raise malformed(op, f"{wanted}, not {show(value)}")
-    return list(cast("list[Any]", value))
+    return list(value)
 
 
 def pair(op: Operation, value: Any, wanted: str) -> list[Any]:

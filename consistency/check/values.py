@@ -10,6 +10,8 @@ import json
 from collections.abc import Hashable, Mapping
 from typing import Any, cast
 
+from quorate.core.structures.shapes import is_dict, is_list_or_tuple
+
 Actor = int | str
 Versions = Mapping[Actor, int]
 """A version vector: the highest sequence number seen of each actor."""
@@ -21,14 +23,13 @@ def freeze(value: Any) -> Hashable:
     """Return a hashable form of a value. Two forms are equal if the values are equal as JSON."""
     if isinstance(value, bool):
         return ("bool", value)
-    if isinstance(value, list | tuple):
-        return ("list", *map(freeze, cast("list[Any]", value)))
-    if isinstance(value, dict):
-        items = cast("dict[Any, Any]", value).items()
-        return ("dict", frozenset((freeze(name), freeze(item)) for name, item in items))
+    if is_list_or_tuple(value):
+        return ("list", *map(freeze, value))
+    if is_dict(value):
+        return ("dict", frozenset((freeze(name), freeze(item)) for name, item in value.items()))
     if isinstance(value, set | frozenset):
         return ("set", frozenset(map(freeze, cast("set[Any]", value))))
-    return cast("Hashable", value)
+    return value
 
 
 def is_a(value: object, *types: type) -> bool:

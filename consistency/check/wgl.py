@@ -15,13 +15,13 @@ tried last.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from quorate.consistency.check.history import NEVER
 
 State = Hashable
-Code = object
-Step = Callable[[State, Code], State | None]
+Code = Any
+Step = Callable[[Any, Code], State | None]
 
 STEPS_MAX = 2_000_000
 IMPURE, PURE = -1, -2

@@ -14,6 +14,7 @@ from typing import Any, Final, cast
 from uuid import UUID  # tidy-ok: only the type of a value
 
 from quorate.core.errors import LimitExceeded
+from quorate.core.structures.shapes import is_dict, is_list, is_list_or_tuple
 from quorate.core.values.codec import (
     Malformed,
     decode_value,
@@ -73,13 +74,9 @@ def has_one_encoding(value: Any) -> bool:
 
 def _ordered(value: object) -> object:
     """Sort all dict keys by their encoding. The value was already encoded, so depth is bounded."""
-    if isinstance(value, dict):
-        mapping = cast("dict[object, object]", value)
-        items = [(recode(key), key, _ordered(inner)) for key, inner in mapping.items()]
-        return {key: inner for _, key, inner in sorted(items, key=lambda item: item[0])}
-    if isinstance(value, list | tuple):
-        return [_ordered(inner) for inner in cast("list[object]", value)]
-    return value
+    if is_dict(value):
+        return {key: _ordered(value[key]) for key in sorted(value, key=recode)}
+    return list(map(_ordered, value)) if is_list_or_tuple(value) else value
 
 
 def shown(data: bytes, kind: str) -> Any:
@@ -112,12 +109,11 @@ def whole(value: object, what: str, bits_max: int) -> int:
 
 def listed(value: object, what: str, length: int | None = None) -> list[Any]:
     """A list, of `length` items if given. Raises Malformed."""
-    if type(value) is not list:
+    if not is_list(value):
         raise Malformed(f"{what} must be a list")
-    items = cast("list[Any]", value)
-    if length is not None and len(items) != length:
-        raise Malformed(f"{what} must have {length} items, not {len(items)}")
-    return items
+    if length is not None and len(value) != length:
+        raise Malformed(f"{what} must have {length} items, not {len(value)}")
+    return value
 
 
 def value_bytes(value: object, what: str) -> bytes:

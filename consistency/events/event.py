@@ -16,6 +16,7 @@ from typing import Any, Final, Generic, NamedTuple, cast
 
 from quorate.consistency.replica.states import flat
 from quorate.core.errors import CompareFailed, LimitExceeded, UsageError
+from quorate.core.structures.shapes import as_list, is_list
 from quorate.core.values import value_checks
 from quorate.core.values.codec import show_parts
 from quorate.core.values.typed import V
@@ -143,21 +144,17 @@ def decoded(data: bytes | None) -> Any:
 
 def from_row(log: str, strand: str, number: int, row: Any) -> Event | None:
     """Parse an event from a stored row, or return None."""
-    if not isinstance(row, list):
-        return None
-    parts = cast("list[Any]", row)
-    if len(parts) != 9 or parts[0] != FORMAT or not isinstance(parts[1], int):
-        return None
-    _, stamp, host, actor, value, correlation_id, by, event_id, seen = parts
-    if not isinstance(seen, list):
-        return None
-    flat = cast("list[Any]", seen)
-    vector = dict(zip(flat[::2], flat[1::2], strict=False))
-    event = Event(
-        *(log, strand, number, stamp, host, actor, value),
-        *(correlation_id, by, event_id, vector),
-    )
-    return in_trace(event, flat[-1]) if len(flat) % 2 else event
+    match as_list(row):
+        case [form, int(stamp), host, actor, value, correlation_id, by, event_id, seen] if (
+            form == FORMAT and is_list(seen)
+        ):
+            vector = dict(zip(seen[::2], seen[1::2], strict=False))
+            event = Event(
+                log, strand, number, stamp, host, actor, value, correlation_id, by, event_id, vector
+            )
+            return in_trace(event, seen[-1]) if len(seen) % 2 else event
+        case _:
+            return None
 
 
 # --- versions -------------------------------------------------------------------------------------

@@ -16,8 +16,9 @@ later treat the key as deleted.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple
 
+from quorate.core.structures.shapes import as_list, is_dict, is_list
 from quorate.core.values import codec
 from quorate.core.values.codec import Malformed
 
@@ -63,28 +64,28 @@ def encode_advance(vector: dict[int, int]) -> bytes:
 
 def decode_record(body: bytes) -> Batch | States | Advance:
     """Decode a log record. Raises `Malformed`."""
-    found = codec.loads(body, depth_max=40)
-    parts = cast("list[Any]", found) if isinstance(found, list) else []
+    parts = as_list(codec.loads(body, depth_max=40))
     if not parts or type(parts[0]) is not int:
         raise Malformed("a record must be a list that begins with a number")
     if parts[0] > 0:
         return _batch_of(parts)
-    if parts[0] == 0 and len(parts) == 2 and isinstance(parts[1], list):
-        return States(cast("list[list[Any]]", parts[1]))
-    if parts[0] == -1 and len(parts) == 2 and isinstance(parts[1], dict):
-        vector = cast("dict[Any, Any]", parts[1])
-        if all(type(a) is int and type(s) is int and s >= 0 for a, s in vector.items()):
-            return Advance(cast("dict[int, int]", vector))
-    raise Malformed("a record is neither a batch, nor states, nor a vector")
+    match parts:
+        case [0, entries] if is_list(entries):
+            return States(entries)
+        case [-1, vector] if is_dict(vector) and all(
+            type(actor) is type(seq) is int and seq >= 0 for actor, seq in vector.items()
+        ):
+            return Advance(vector)
+        case _:
+            raise Malformed("a record is neither a batch, nor states, nor a vector")
 
 
 def _batch_of(parts: list[Any]) -> Batch:
     if len(parts) != 5 or not isinstance(parts[4], list):
         raise Malformed("a batch must be [actor, prev, upto, stamp, updates]")
-    actor, prev, upto, stamp_max, updates = parts
+    actor, prev, upto, stamp_max, rows = parts
     if not (type(prev) is type(upto) is type(stamp_max) is int and 0 <= prev <= upto < 1 << 63):
         raise Malformed("a batch's positions must be increasing numbers")
-    rows = cast("list[Update]", updates)
     if len(rows) > BATCH_UPDATES_MAX:
         raise Malformed(f"a batch of {len(rows)} updates; at most {BATCH_UPDATES_MAX} are allowed")
     last = prev

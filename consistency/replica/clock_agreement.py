@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.replica.outgoing import message
 from quorate.consistency.replica.parts import ReplicaParts
 from quorate.consistency.versions.hlc import ClockAhead
+from quorate.core.structures.shapes import is_list
 from quorate.core.values.codec import Malformed
 
 
@@ -113,9 +114,8 @@ class ClockAgreement:
             )
 
 
-def _times_of(report: Any) -> tuple[int, int]:
+def _times_of(report: Any) -> list[int]:
     """Parse a peer's hybrid time and wall time, in milliseconds. Raises `Malformed`."""
-    times = cast(list[Any], report) if isinstance(report, list) else []
-    if len(times) != 2 or any(type(ms) is not int for ms in times):
+    if not is_list(report) or list(map(type, report)) != [int, int]:
         raise Malformed("a host's time and its wall clock must be numbers of milliseconds")
-    return times[0], times[1]
+    return report

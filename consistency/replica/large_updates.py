@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.crdt.delta_chunks import START, Place, alive_bytes, portion
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.states import CrdtState, KeyState, RegisterState, Vector
 from quorate.consistency.versions.context import CausalContext, Spans
+from quorate.core.structures.shapes import is_list
 from quorate.core.values.codec import Malformed
 
 # --------------------------------------------------------------------------------------------------
@@ -162,9 +163,9 @@ def part_of(state: KeyState, bytes_max: int, after: Place, seen: Any) -> tuple[A
     """
     context = None
     if seen is not None:
-        if not isinstance(seen, list) or len(cast("list[Any]", seen)) != 2:
+        if not is_list(seen) or len(seen) != 2:
             raise Malformed("the summary of a key must be [kind, context]")
-        kind, wire = cast("list[Any]", seen)
+        kind, wire = seen
         context = CausalContext.from_wire(wire) if kind == state.kind else None
     if isinstance(state, RegisterState):
         return _register_part(state, bytes_max, after, context)

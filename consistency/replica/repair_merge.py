@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.merkle.ports import AbsorbResult
 from quorate.consistency.replica import batches
@@ -25,6 +25,7 @@ from quorate.consistency.replica.states import (
 )
 from quorate.consistency.versions.hlc import ClockAhead
 from quorate.core.errors import UsageError
+from quorate.core.structures.shapes import as_list
 from quorate.core.values.codec import Malformed
 
 ABSORB_ENTRIES_MAX = 100_000
@@ -179,9 +180,10 @@ class ExchangeStates:
 
 def state_or_cut(wire: Any) -> KeyState | Vector:
     """Decode a key state, or the cut of a `["gone", cut]` marker. Raises `Malformed`."""
-    if isinstance(wire, list) and wire[:1] == [GONE]:
-        parts = cast(list[Any], wire)
-        if len(parts) != 2:
+    match as_list(wire):
+        case [kind, cut] if kind == GONE:
+            return vector_from(cut)
+        case [kind, *_] if kind == GONE:
             raise Malformed("a gone state must be ['gone', cut]")
-        return vector_from(parts[1])
-    return state_of(wire)
+        case _:
+            return state_of(wire)

@@ -10,9 +10,10 @@ A register's context dicts are shared and must not be modified in place.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 from quorate.consistency.crdt import Crdt, decode
+from quorate.core.structures.shapes import as_list, is_dict, is_list
 from quorate.core.structures.tuples import maker
 from quorate.core.values import codec
 from quorate.core.values.codec import Malformed
@@ -271,40 +272,37 @@ def from_flat(parts: Sequence[Any]) -> dict[Any, int]:
 
 def vector_of(value: Any) -> Vector:
     """A vector from its flat list. Raises `Malformed`."""
-    if not isinstance(value, list) or len(cast("list[Any]", value)) % 2:
+    if not is_list(value) or len(value) % 2:
         raise Malformed("a vector must be a list of actor, seq pairs")
-    numbers = cast("list[Any]", value)
-    for number in numbers:
+    for number in value:
         if type(number) is not int or not 0 < number < 1 << 63:
             raise Malformed(f"a vector holds {number!r} where an actor or a sequence must be")
-    return from_flat(numbers)
+    return from_flat(value)
 
 
 def deps_of(value: Any) -> Vector:
     """Parse dependencies from a flat list, which may include `GROUP`. Raises `Malformed`."""
-    if isinstance(value, list) and cast("list[Any]", value)[:1] == [GROUP]:
-        strong, rest = cast("list[Any]", value)[1:2], cast("list[Any]", value)[2:]
-        return {GROUP: vector_of([1, *strong])[1], **vector_of(rest)}
+    if is_list(value) and value[:1] == [GROUP]:
+        return {GROUP: vector_of([1, *value[1:2]])[1], **vector_of(value[2:])}
     return vector_of(value)
 
 
 def vector_from(value: Any) -> Vector:
     """A vector from a message: a map, or a flat list. Raises `Malformed`."""
-    if isinstance(value, list):
+    if is_list(value):
         return vector_of(value)
-    if not isinstance(value, dict):
+    if not is_dict(value):
         raise Malformed("a vector must be a map of actor to sequence")
-    vector = cast("dict[Any, Any]", value)
-    for actor, seq in vector.items():
+    for actor, seq in value.items():
         if type(actor) is not int or type(seq) is not int or actor <= 0 or seq < 0:
             raise Malformed("a vector must be a map of actor to sequence")
-    return cast("Vector", vector)
+    return value
 
 
 def entry_of(row: Any) -> RegisterEntry:
     """Parse an untrusted register entry. Raises `Malformed`."""
-    if isinstance(row, list) and len(cast("list[Any]", row)) == 5:
-        actor, seq, stamp, value, deps = cast("list[Any]", row)
+    if is_list(row) and len(row) == 5:
+        actor, seq, stamp, value, deps = row
         if (
             type(actor) is type(seq) is type(stamp) is int
             and 0 < actor < 1 << 63
@@ -318,14 +316,14 @@ def entry_of(row: Any) -> RegisterEntry:
 
 def state_of(wire: Any) -> KeyState:
     """A key's state from its wire form. Raises `Malformed`, `UnknownType`."""
-    parts = cast("list[Any]", wire) if isinstance(wire, list) else []
+    parts = as_list(wire)
     if len(parts) not in (3, 4) or not isinstance(parts[0], str):
         raise Malformed("a key's state must be [kind, ...] with three or four parts")
     if parts[0] == REGISTER and len(parts) == 3:
         rows = parts[1]
-        if not isinstance(rows, list) or len(cast("list[Any]", rows)) > ENTRIES_MAX:
+        if not is_list(rows) or len(rows) > ENTRIES_MAX:
             raise Malformed("a register's entries must be a list")
-        entries = sorted(entry_of(row) for row in cast("list[Any]", rows))
+        entries = sorted(map(entry_of, rows))
         context = vector_of(parts[2])
         if any(e.seq > context.get(e.actor, 0) for e in entries):
             raise Malformed("a register's context does not cover its entries")

@@ -14,7 +14,7 @@ The records are on disk before the host reports that it is ready.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.ring.context import RingContext
@@ -38,8 +38,7 @@ def from_plain(plain: Any) -> ByMember:
         Malformed: The value has another shape.
     """
     try:
-        rows = cast("dict[Any, Any]", plain).items()
-        found = {member: frozenset((n, p) for n, p in some) for member, some in rows}
+        found = {member: frozenset((n, p) for n, p in some) for member, some in plain.items()}
     except (AttributeError, TypeError, ValueError) as error:
         raise Malformed("expected a map from host to [replicas, partition] pairs") from error
     for member, some in found.items():

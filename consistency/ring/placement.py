@@ -9,14 +9,15 @@ Ravishankar, 1998). When a host joins or leaves, only the partitions that it gai
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from functools import lru_cache
 from hashlib import blake2b
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple
 from zlib import crc32
 
 from quorate.consistency.merkle.tree import PAGES
 from quorate.core.errors import UsageError
+from quorate.core.structures.shapes import is_dict, is_list_or_tuple
 
 PARTITIONS = PAGES
 TOGETHER = "quorate."
@@ -88,41 +89,36 @@ class Ring(NamedTuple):
     @classmethod
     def from_plain(cls, plain: Any) -> Ring:
         """Parse and validate an untrusted record. Raises `UsageError`."""
-        if not isinstance(plain, dict):
+        if not is_dict(plain):
             raise UsageError(f"a ring is a map, not {type(plain).__name__}")
-        record = cast("dict[object, object]", plain)
-        if set(record) != {"epoch", "hosts", "before"}:
+        if set(plain) != {"epoch", "hosts", "before"}:
             raise UsageError("a ring has exactly the fields epoch, hosts and before")
-        epoch = record["epoch"]
+        epoch = plain["epoch"]
         if type(epoch) is not int or not 0 <= epoch <= EPOCH_MAX_RINGS:
             raise UsageError("a ring's epoch is an integer from 0 to 2**53")
-        before = record["before"]
+        before = plain["before"]
         return cls(
             epoch,
-            _hosts(record["hosts"], "hosts"),
+            _hosts(plain["hosts"], "hosts"),
             None if before is None else _hosts(before, "before"),
         )
 
 
 def _hosts(value: object, field: str) -> tuple[str, ...]:
-    if not isinstance(value, list | tuple):
+    if not is_list_or_tuple(value):
         raise UsageError(f"a ring's {field} is a list of host ids")
-    rows = cast("Sequence[object]", value)
-    if len(rows) > HOSTS_MAX_HOSTS:
-        raise UsageError(f"a ring's {field} names {len(rows)} hosts; {HOSTS_MAX_HOSTS} at most")
-    hosts: set[str] = set()
-    for row in rows:
-        if not isinstance(row, str) or not row or not _encodable(row):
-            raise UsageError(f"a ring's {field} holds something that is not a host id")
-        hosts.add(row)
-    if len(hosts) != len(rows):
+    if len(value) > HOSTS_MAX_HOSTS:
+        raise UsageError(f"a ring's {field} names {len(value)} hosts; {HOSTS_MAX_HOSTS} at most")
+    if not all(map(_is_host_id, value)):
+        raise UsageError(f"a ring's {field} holds something that is not a host id")
+    if len(set(value)) != len(value):
         raise UsageError(f"a ring's {field} names a host twice")
-    return tuple(sorted(hosts))
+    return tuple(sorted(value))
 
 
-def _encodable(host: str) -> bool:
+def _is_host_id(host: object) -> bool:
     try:
-        return len(host.encode()) <= HOST_ID_MAX_BYTES
+        return isinstance(host, str) and 0 < len(host.encode()) <= HOST_ID_MAX_BYTES
     except UnicodeEncodeError:
         return False
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Mapping
-from typing import Any, NamedTuple, Protocol, cast
+from typing import Any, NamedTuple, Protocol
 
 from quorate.consistency.merkle.ports import Replica
 from quorate.consistency.ring.placement import Ring
 from quorate.core.errors import UsageError
+from quorate.core.structures.shapes import is_dict
 
 EMPTY = "empty"
 COPY = "copy"
@@ -95,10 +96,9 @@ class HostReport(NamedTuple):
     @classmethod
     def from_plain(cls, plain: Any) -> HostReport:
         """Read a report. Raises UsageError for anything else."""
-        if not isinstance(plain, dict):
+        if not is_dict(plain):
             raise UsageError("a host's report must be a map")
-        fields = cast("dict[str, object]", plain)
-        epoch, ready, leaving = (fields.get(name) for name in cls._fields)
+        epoch, ready, leaving = map(plain.get, cls._fields)
         if type(epoch) is not int or epoch < 0 or type(ready) is not bool:
             raise UsageError("a host's report needs an epoch and whether it is ready")
         if type(leaving) is not bool:

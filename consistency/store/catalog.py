@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.replica.conflict_feed import fingerprint
 from quorate.consistency.replica.definitions import RESOLVERS, STORE_NAME_BYTES_MAX, StoreDef
@@ -25,6 +25,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.submitter import Applied
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.results import is_failed
+from quorate.core.structures.shapes import as_dict, is_list
 
 NAMESPACE = "quorate"
 KEY_PREFIX = "store/"
@@ -96,8 +97,8 @@ class Catalog:
         deleted: list[str] = []
         for row in self._group.machine.kv_rows(KEY_PREFIX, NAMESPACE):
             name, record = row.key.removeprefix(KEY_PREFIX), record_of(row).value
-            if name not in self.successors and isinstance(record, list):
-                public_name, successor = cast("list[str]", record)
+            if name not in self.successors and is_list(record):
+                public_name, successor = record
                 self.successors[name], self._names[successor] = successor, public_name
                 self._deleted_at[name] = row.mod_revision
                 self.agreed.pop(name, None)
@@ -177,7 +178,7 @@ class Catalog:
 
 def _definition(name: str, value: Any) -> StoreDef | None:
     """Parse a record, or return None if this version does not understand it."""
-    record = cast("dict[str, Any]", value) if isinstance(value, dict) else {}
+    record = as_dict(value)
     resolver, replicas = record.get("resolver"), record.get("replicas")
     if resolver not in RESOLVERS or type(replicas) is not int or replicas < 1:
         return None

@@ -8,12 +8,13 @@ searches for a counterexample when a store is opened, and `Merger` does so at ru
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import reduce
 from itertools import combinations
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from quorate.core.errors import QuorateError, UsageError
+from quorate.core.structures.shapes import is_dict, is_list_or_tuple
 from quorate.core.values import codec
 
 MergeFunction = Callable[[list[Any]], Any]
@@ -50,11 +51,10 @@ def canonical(value: Any) -> bytes:
 
 
 def _ordered(value: Any) -> Any:
-    if isinstance(value, dict):
-        pairs = cast("dict[Any, Any]", value).items()
-        return ["{", *sorted([canonical(key), _ordered(one)] for key, one in pairs)]
-    if isinstance(value, list | tuple):
-        return ["[", *(_ordered(one) for one in cast("Sequence[Any]", value))]
+    if is_dict(value):
+        return ["{", *sorted([canonical(key), _ordered(one)] for key, one in value.items())]
+    if is_list_or_tuple(value):
+        return ["[", *map(_ordered, value)]
     return bytes(value) if isinstance(value, bytearray) else value
 
 
@@ -83,22 +83,16 @@ def semantic_merge(values: list[Any]) -> Any:
 def _merged(one: Any, other: Any) -> Any:
     if canonical(one) == canonical(other):
         return one
-    if isinstance(one, dict) and isinstance(other, dict):
-        return _merged_maps(cast("dict[Any, Any]", one), cast("dict[Any, Any]", other))
-    if isinstance(one, list | tuple) and isinstance(other, list | tuple):
-        both = [*cast("Sequence[Any]", one), *cast("Sequence[Any]", other)]
-        return [element for _, element in sorted({canonical(e): e for e in both}.items())]
-    return max(cast("tuple[Any, Any]", (one, other)), key=_rank)
-
-
-def _merged_maps(one: Mapping[Any, Any], other: Mapping[Any, Any]) -> dict[Any, Any]:
-    merged: dict[Any, Any] = {}
-    for key in sorted({*one, *other}, key=canonical):
-        if key in one and key in other:
-            merged[key] = _merged(one[key], other[key])
-        else:
-            merged[key] = one[key] if key in one else other[key]
-    return merged
+    if is_dict(one) and is_dict(other):
+        both = {**one, **other}
+        return {
+            key: _merged(one[key], other[key]) if key in one and key in other else both[key]
+            for key in sorted(both, key=canonical)
+        }
+    if is_list_or_tuple(one) and is_list_or_tuple(other):
+        elements = {canonical(element): element for element in (*one, *other)}
+        return [elements[data] for data in sorted(elements)]
+    return max(one, other, key=_rank)
 
 
 def _rank(value: Any) -> tuple[int, Any, bytes]:

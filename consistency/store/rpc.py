@@ -12,12 +12,12 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.crdt.limits import MAP_DEPTH_MAX
 from quorate.consistency.crdt.values import exactly
 from quorate.consistency.merkle.ports import AbsorbResult
-from quorate.consistency.replica.states import from_flat, vector_from
+from quorate.consistency.replica.states import vector_from
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.forwarded_writes import ForwardedWrite
 from quorate.consistency.store.key_versions import KeyVersion, version_of
@@ -26,7 +26,7 @@ from quorate.consistency.store.large_messages import REST, LargeMessages, is_lon
 from quorate.consistency.store.levels import UPDATE_LEVELS, Bounded, ReadLevel
 from quorate.consistency.store.owner_choice import answering_owner, wait_for_answer
 from quorate.consistency.store.receipts import NothingDeleted, Receipt, Version
-from quorate.consistency.store.tokens import Past
+from quorate.consistency.store.tokens import Past, valid_past
 from quorate.consistency.store.visible_state import View
 from quorate.core import errors
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
@@ -176,15 +176,15 @@ class StoreRpc:
                 f"host {peer!r} has not opened its stores yet; its disk may be full"
             ) from error
         self._plane.timeouts.on_answer(peer)
-        if isinstance(answer, list):
-            parts = cast("list[Any]", answer)
-            if len(parts) == 3 and parts[0] is True:
-                return await self._large_messages.fetch(peer, parts[1:], until)
-            if len(parts) == 2 and parts[0] is True:
-                return parts[1]
-            if len(parts) == 4 and parts[0] is False:
-                raise error_of(*(str(part) for part in parts[1:]))
-        raise OutcomeUnknown(f"host {peer!r} sent an invalid response to {method}")
+        match answer:
+            case [True, value]:
+                return value
+            case [True, number, size]:
+                return await self._large_messages.fetch(peer, [number, size], until)
+            case [False, name, text, outcome]:
+                raise error_of(str(name), str(text), str(outcome))
+            case _:
+                raise OutcomeUnknown(f"host {peer!r} sent an invalid response to {method}")
 
     async def _send(self, peer: str, method: str, args: list[Any], timeout_s: float) -> Any:
         with suppress(LimitExceeded):  # the request was not sent, and goes in chunks instead
@@ -444,21 +444,21 @@ def unpacked(args: Any) -> Any:
 
 def past_of(flat: Any, strong: Any, stamp: Any) -> Past:
     """Parse a `Past` from a message. Raises `UsageError`."""
-    numbers = cast("list[int]", flat) if type(flat) is list else [-1]
-    if len(numbers) % 2 or not all(
-        type(n) is int and 0 <= n < 1 << 64 for n in (*numbers, strong, stamp)
-    ):
-        raise UsageError("a session's history must be a list of numbers")
-    return Past(from_flat(numbers), strong, stamp)
+    if past := valid_past(flat, strong, stamp):
+        return past
+    raise UsageError("a session's history must be a list of numbers")
 
 
 def wanted_of(options: Any, past: Past, until: float) -> UpdateRequest:
     """Parse the options of a forwarded update. Raises `UsageError`."""
     level, wait_for, durable, replicas, *more = options
     request_id = check_request_id(more[0]) if more else ""
-    if level not in UPDATE_LEVELS or type(wait_for) is not int or type(durable) is not bool:
-        raise UsageError("malformed options of an update")
-    if replicas is not None and type(replicas) is not int:
+    if (
+        level not in UPDATE_LEVELS
+        or type(wait_for) is not int
+        or type(durable) is not bool
+        or (replicas is not None and type(replicas) is not int)
+    ):
         raise UsageError("malformed options of an update")
     wanted = UpdateRequest(
         level, until, None, wait_for, durable, "continue", replicas, past, request_id

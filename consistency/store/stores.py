@@ -415,11 +415,10 @@ class HostStores:
 
 def _level_of(level: Any) -> ReadLevel:
     """Parse a read level from a message. Raises `UsageError`."""
-    if level == ["local"]:
-        return "local"
-    if level == ["session"]:
-        return "session"
-    if level[0] == "bounded":
-        _, ms, versions = level
-        return levels.bounded(ms=ms, versions=versions)
-    raise UsageError(f"unsupported read level {level!r:.60} in a request from another host")
+    match level:
+        case ["local" | "session" as name]:
+            return name
+        case ["bounded", ms, versions]:
+            return levels.bounded(ms=ms, versions=versions)
+        case _:
+            raise UsageError(f"unsupported read level {level!r:.60} in a request from another host")

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.replica.states import flat, from_flat
 from quorate.core.errors import ForgedToken, LimitExceeded
+from quorate.core.structures.shapes import is_list
 from quorate.core.values import codec
 
 VERSION: Final = 1
@@ -23,7 +24,6 @@ KEY_BYTES: Final = 32
 ACTORS_MAX: Final = 1024
 TOKEN_BYTES_MAX: Final = 32 * 1024
 _HEAD_BYTES: Final = 1 + TAG_BYTES
-_ACTOR_BITS_MAX: Final = 63
 
 
 class Past(NamedTuple):
@@ -107,18 +107,19 @@ def _past(body: bytes) -> Past:
         parts = codec.loads(body)
     except codec.Malformed as error:
         raise ForgedToken(f"the session token cannot be read: {error}") from error
-    if type(parts) is not list or len(cast("list[Any]", parts)) != 3:
-        raise ForgedToken("the session token has invalid contents")
-    index, stamp, vector = cast("list[Any]", parts)
-    numbers = cast("list[int]", vector) if type(vector) is list else [-1]
-    if (
-        len(numbers) % 2
-        or len(numbers) > 2 * ACTORS_MAX
-        or not all(map(_fits, (*numbers, index, stamp)))
-    ):
-        raise ForgedToken("the session token has invalid contents")
-    return Past(from_flat(numbers), index, stamp)
+    match parts:
+        case [strong, stamp, vector] if (past := valid_past(vector, strong, stamp)) and len(
+            vector
+        ) <= 2 * ACTORS_MAX:
+            return past
+        case _:
+            raise ForgedToken("the session token has invalid contents")
 
 
-def _fits(number: Any) -> bool:
-    return type(number) is int and 0 <= number < 1 << (_ACTOR_BITS_MAX + 1)
+def valid_past(vector: object, strong: Any, stamp: Any) -> Past | None:
+    """Return the past with these decoded parts, or None if they are malformed."""
+    if not is_list(vector) or len(vector) % 2:
+        return None
+    if all(type(number) is int and 0 <= number < 1 << 64 for number in (*vector, strong, stamp)):
+        return Past(from_flat(vector), strong, stamp)
+    return None

@@ -68,10 +68,11 @@ class View(NamedTuple):
     def from_plain(cls, plain: Any) -> View:
         """Parse a view from a message. Raises `ValueError` or `TypeError`."""
         kind, exists, value, version, siblings, conflict, saw, stamp = plain
-        if not (value is None or type(value) is bytes) or type(exists) is not bool:
-            raise ValueError("not a view")
-        if not all(type(one) is bytes for one in siblings) or not all(
-            type(number) is int for number in (*saw, stamp, *(version or ()))
+        if not (
+            (value is None or type(value) is bytes)
+            and type(exists) is bool
+            and all(type(one) is bytes for one in siblings)
+            and all(type(number) is int for number in (*saw, stamp, *(version or ())))
         ):
             raise ValueError("not a view")
         return cls(

@@ -13,9 +13,10 @@ Source: Almeida, Shoker, Baquero, "Delta State Replicated Data Types" (2018), se
 from __future__ import annotations
 
 from bisect import bisect_left
-from itertools import pairwise
-from typing import Any, Final, cast
+from itertools import batched, pairwise
+from typing import Any, Final
 
+from quorate.core.structures.shapes import is_list
 from quorate.core.values.codec import Malformed
 
 GREATEST_SEQ: Final = (1 << 63) - 1
@@ -26,9 +27,8 @@ Spans = tuple[int, ...]
 
 def union(a: Spans, b: Spans) -> Spans:
     """All dots of both; linear in the number of intervals."""
-    pairs = sorted([*zip(a[::2], a[1::2], strict=True), *zip(b[::2], b[1::2], strict=True)])
     merged: list[int] = []
-    for low, high in pairs:
+    for low, high in sorted(batched(a + b, 2, strict=True)):
         if merged and low <= merged[-1]:
             if high > merged[-1]:
                 merged[-1] = high
@@ -156,18 +156,16 @@ class CausalContext:
     @classmethod
     def from_wire(cls, wire: object) -> CausalContext:
         """Invert `wire`. Raises `Malformed` for any non-canonical input."""
-        if type(wire) is not list:
+        if not is_list(wire):
             raise Malformed("a causal context must be a list")
-        items = cast("list[object]", wire)
-        if len(items) % 2:
+        if len(wire) % 2:
             raise Malformed("a causal context must be pairs of actor and intervals")
         found: dict[int, Spans] = {}
         before = 0
-        for at in range(0, len(items), 2):
-            actor = items[at]
+        for actor, spans in batched(wire, 2, strict=True):
             if type(actor) is not int or not before < actor <= GREATEST_ACTOR:
                 raise Malformed("the actors of a causal context must be ascending, 1 .. 2**53")
-            found[actor] = _spans(items[at + 1])
+            found[actor] = _spans(spans)
             before = actor
         return cls(found)
 
@@ -177,14 +175,13 @@ def _spans(wire: object) -> Spans:
         if not 0 < wire <= GREATEST_SEQ:
             raise Malformed("an interval of a causal context is empty, negative or too large")
         return (0, wire)
-    if type(wire) is not list:
+    if not is_list(wire):
         raise Malformed("intervals must be an int or a list")
-    steps = cast("list[object]", wire)
-    if not steps or len(steps) % 2:
+    if not wire or len(wire) % 2:
         raise Malformed("intervals must be pairs")
     spans: list[int] = []
     at = 0
-    for step in steps:
+    for step in wire:
         if type(step) is not int or step < 0 or (step == 0 and spans):
             raise Malformed("an interval of a causal context is empty or negative")
         at += step

@@ -14,6 +14,7 @@ from sys import modules
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.structures.shapes import as_dict
 from quorate.core.telemetry.traceparent import Parent, read_parent, read_state
 from quorate.core.values import codec
 
@@ -216,16 +217,12 @@ def handling(
         del failure  # break the cycle through its traceback
 
 
-def _fields(value: object) -> dict[Any, Any]:
-    return cast("dict[Any, Any]", value) if isinstance(value, dict) else {}
-
-
 def _read(carried: object) -> tuple[str, Parent | None, str, dict[str, bytes]]:
     if not carried:
         return "", None, "", {}
-    found = _fields(carried)
+    found = as_dict(carried)
     id_, parent = found.get("c", ""), read_parent(found.get("t"))
-    given = _fields(found.get("v")).items()
+    given = as_dict(found.get("v")).items()
     values = {name: data for name, data in given if _is_id(name) and type(data) is bytes}
     if values and _size_bytes(values) > VALUES_BYTES_MAX:
         values = {}
