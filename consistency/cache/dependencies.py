@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from quorate.consistency.cache.options import DependencyKey, StoreLike
 from quorate.consistency.cache.records import DependencyVersion
 from quorate.consistency.store.key_versions import KeyVersion
+from quorate.consistency.versions.vectors import covers
 from quorate.core.machine.write_batch import STORE_PREFIX
 
 AskOwners = Callable[[str, str], Awaitable[list[KeyVersion] | None]]
@@ -75,4 +76,4 @@ class StoreKeyDependencies:
 def _differs(version: KeyVersion, snapshot: dict[int, int]) -> bool:
     if not version.context:
         return bool(snapshot)  # the key was deleted, and its tombstone has been collected
-    return any(seq > snapshot.get(actor, 0) for actor, seq in version.updates.items())
+    return not covers(snapshot, version.updates)

@@ -26,14 +26,12 @@ from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.values import (
     Actor,
     Versions,
-    covers,
-    join_into,
-    missing,
     named_versions,
     show,
 )
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.consistency.check.version_vectors import VersionVectors, is_read, is_write
+from quorate.consistency.versions.vectors import beyond, covers, join_into
 
 LEVELS = (None, "session", "strong", "linearizable")
 """The levels to which the guarantees apply. Operations at other levels are ignored."""
@@ -233,7 +231,7 @@ class _Checker:
         obligation: Obligation,
         through: Operation | None,
     ) -> None:
-        lacks = named_versions(missing(seen, obligation.versions))
+        lacks = named_versions(beyond(obligation.versions, seen))
         via = "" if through is None else f", on which {cite(through)} depends"
         text = (
             f"session {op.session}: {cite(op)} has not seen {show(lacks)} of "

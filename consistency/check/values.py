@@ -64,20 +64,3 @@ class ValueInterner:
             number = self._known[frozen] = len(self.values)
             self.values.append(value)
         return number
-
-
-def covers(versions: Versions, wanted: Versions) -> bool:
-    """Whether everything in `wanted` is in `versions`."""
-    return all(versions.get(actor, 0) >= seq for actor, seq in wanted.items())
-
-
-def missing(versions: Versions, wanted: Versions) -> dict[Actor, int]:
-    """The part of `wanted` that `versions` has not seen."""
-    return {actor: seq for actor, seq in wanted.items() if versions.get(actor, 0) < seq}
-
-
-def join_into(target: dict[Actor, int], more: Versions) -> None:
-    """Raise `target` to the least vector that covers both."""
-    for actor, seq in more.items():
-        if target.get(actor, 0) < seq:
-            target[actor] = seq

@@ -17,7 +17,8 @@ from typing import Literal
 
 from quorate.consistency.check.history import Key, Operation
 from quorate.consistency.check.validation import malformed
-from quorate.consistency.check.values import Actor, Versions, freeze, join_into
+from quorate.consistency.check.values import Actor, Versions, freeze
+from quorate.consistency.versions.vectors import join_into
 
 READS = frozenset({"read", "get", "final"})
 NEITHER = frozenset({"digest", "conflicts"})

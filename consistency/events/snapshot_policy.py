@@ -13,7 +13,8 @@ from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
 from quorate.consistency.events.event import Event, Version, counted
-from quorate.consistency.replica.states import covers, flat, from_flat
+from quorate.consistency.replica.states import flat, from_flat
+from quorate.consistency.versions.vectors import covers
 from quorate.core.errors import UsageError
 from quorate.core.values import codec
 

@@ -13,7 +13,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from itertools import count
 
-from quorate.consistency.replica.states import Vector, covers
+from quorate.consistency.replica.states import Vector
+from quorate.consistency.versions.vectors import covers
 from quorate.core.structures.dicts import drop_oldest
 
 PROBES_WAITING_MAX = 64
@@ -28,6 +29,9 @@ class Member:
     heads: Vector = field(default_factory=dict)
     heads_at: float = float("-inf")
     waiting: deque[tuple[float, Vector]] = field(default_factory=deque)
+
+
+_UNHEARD = Member()
 
 
 class Freshness:
@@ -74,12 +78,8 @@ class Freshness:
 
     def fresh_at(self, hosts: Iterable[str]) -> float:
         """Return the monotonic time up to which this host has all updates of `hosts`, or -inf."""
-        times = [self._fresh(host) for host in hosts]
+        times = (self._members.get(host, _UNHEARD).fresh_at for host in hosts)
         return min(times, default=self._now())
-
-    def _fresh(self, host: str) -> float:
-        member = self._members.get(host)
-        return float("-inf") if member is None else member.fresh_at
 
     def lag(self, hosts: Iterable[str], since: float) -> int | None:
         """Count the updates of `hosts` that this host lacks.
@@ -95,8 +95,8 @@ class Freshness:
         """Return how far the updates of `hosts` go; None unless all answered after `since`."""
         furthest: Vector = {}
         for host in hosts:
-            member = self._members.get(host)
-            if member is None or member.heads_at < since:
+            member = self._members.get(host, _UNHEARD)
+            if member.heads_at < since:
                 return None
             for actor, seq in member.heads.items():
                 furthest[actor] = max(seq, furthest.get(actor, 0))

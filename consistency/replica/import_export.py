@@ -105,8 +105,7 @@ def seen_by(state: KeyState) -> Vector:
     if isinstance(state, RegisterState):
         found = [state.context, *(entry.deps for entry in state.entries if entry.deps)]
     else:
-        context = state.crdt.context
-        found = [{actor: context.high(actor) for actor in context.spans}, state.deps]
+        found = [state.crdt.context.highs(), state.deps]
     for vector in found:
         for actor, seq in vector.items():
             if GROUP < actor < BESIDE_LOGS and seq > seen.get(actor, 0):

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from quorate.consistency.replica.states import BESIDE_LOGS, GROUP, Vector, joined, meet
+from quorate.consistency.versions.vectors import beyond
 
 
 @dataclass(slots=True)
@@ -59,7 +60,7 @@ class ReplicationProgress:
 
     def still_ahead(self) -> Vector:
         """Return `ahead` without the entries that `applied` has caught up with."""
-        self.ahead = {a: seq for a, seq in self.ahead.items() if seq > self.applied.get(a, 0)}
+        self.ahead = beyond(self.ahead, self.applied)
         return self.ahead
 
     def highest(self) -> Vector:
@@ -131,11 +132,8 @@ class ReplicationProgress:
                 return {}
             alive.update(report.heads)
             highest = joined(highest, report.vector)
-        return {
-            actor: seq
-            for actor, seq in highest.items()
-            if actor not in alive and seq > self.applied.get(actor, 0)
-        }
+        lacking = beyond(highest, self.applied)
+        return {actor: seq for actor, seq in lacking.items() if actor not in alive}
 
     def stable(self, host_id: str, hosts: Iterable[str], epoch: int) -> Vector:
         """Return the vector that all `hosts` have, or {} unless all reported under this epoch."""

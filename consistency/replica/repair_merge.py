@@ -24,6 +24,7 @@ from quorate.consistency.replica.states import (
     vector_from,
 )
 from quorate.consistency.versions.hlc import ClockAhead
+from quorate.consistency.versions.vectors import beyond
 from quorate.core.errors import UsageError
 from quorate.core.structures.shapes import as_list
 from quorate.core.values.codec import Malformed
@@ -162,11 +163,8 @@ class ExchangeStates:
     def advance(self, vector: Vector, done: Callable[[], None]) -> None:
         """Record that an exchange has delivered all of this host's updates up to `vector`."""
         progress, group = self.replica.progress, self.replica.log.group
-        notification = {
-            actor: seq
-            for actor, seq in vector.items()
-            if actor != self.replica.writer.actor and seq > progress.seen.get(actor, 0)
-        }
+        notification = beyond(vector, progress.seen)
+        notification.pop(self.replica.writer.actor, None)
         if not notification:
             self.replica.scheduler.call_soon(done)
             return

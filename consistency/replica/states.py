@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from quorate.consistency.crdt import Crdt, decode
+from quorate.consistency.versions.vectors import covers
 from quorate.core.structures.shapes import as_list, is_dict, is_list
 from quorate.core.structures.tuples import maker
 from quorate.core.values import codec
@@ -248,11 +249,6 @@ def meet(vectors: Iterable[Vector]) -> Vector:
     for vector in rest:
         found = {actor: min(seq, vector[actor]) for actor, seq in found.items() if actor in vector}
     return found
-
-
-def covers[K: (int, str)](vector: Mapping[K, int], other: Mapping[K, int]) -> bool:
-    """Return whether `vector` includes every update of `other`."""
-    return all(vector.get(actor, 0) >= seq for actor, seq in other.items())
 
 
 def flat[K: (int, str)](vector: Mapping[K, int]) -> list[K | int]:

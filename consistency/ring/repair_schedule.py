@@ -21,6 +21,7 @@ from quorate.consistency.replica.states import meet
 from quorate.consistency.ring.context import RingContext
 from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, Placement, Shard
 from quorate.consistency.ring.shard_acquisition import ShardAcquisition
+from quorate.consistency.versions.vectors import beyond
 
 PUT_OFF_EXCHANGES_MAX = 6
 """The number of consecutive periodic exchanges that a busy host may skip."""
@@ -208,9 +209,7 @@ class RepairSchedule:
         self._advance(dict(row for row, since in self._buried_at.items() if last >= since))
 
     def _advance(self, vector: Mapping[int, int]) -> None:
-        applied = self._context.data.applied
-        notification = {actor: seq for actor, seq in vector.items() if seq > applied.get(actor, 0)}
-        if notification:
+        if notification := beyond(vector, self._context.data.applied):
             self.advanced += 1
             self._context.data.advance(notification, lambda: None)
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass
 
 from quorate.consistency.store.tokens import KEY_BYTES, Past, TokenSigner, key_of_secret
+from quorate.consistency.versions.vectors import beyond
 from quorate.core.coordination.kv import KV
 from quorate.core.errors import Refused, Unavailable
 
@@ -76,6 +77,4 @@ class Keyring:
 
     def prune(self, past: Past) -> Past:
         """Return `past` without the updates that every owner has on disk."""
-        stable = self.stable()
-        vector = {a: seq for a, seq in past.vector.items() if seq > stable.get(a, 0)}
-        return past._replace(vector=vector)
+        return past._replace(vector=beyond(past.vector, self.stable()))

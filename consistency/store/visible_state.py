@@ -26,6 +26,7 @@ from quorate.consistency.replica.states import (
 from quorate.consistency.store.merge_functions import MergeFailed
 from quorate.consistency.store.receipts import Version
 from quorate.consistency.strong_plane import ABSENT, StrongRecord
+from quorate.consistency.versions.vectors import join_into
 from quorate.core.errors import Siblings, TooManySiblings
 from quorate.core.values import codec
 
@@ -144,8 +145,7 @@ def _crdt_view(state: CrdtState, among: Sequence[bytes] | None) -> View:
         value = codec.recode(crdt.value())
     actor, seq = max(saw.items(), default=(0, 0))
     version = Version(actor, seq, state.stamp)
-    for at, last in state.deps.items():
-        saw[at] = max(last, saw.get(at, 0))
+    join_into(saw, state.deps)
     alive = not crdt.is_empty()
     return View(state.kind, alive, value, version, (value,), "", saw, state.stamp)
 
@@ -202,9 +202,8 @@ def seen_of(entries: list[RegisterEntry]) -> Vector:
     for entry in entries:
         if entry.seq > saw.get(entry.actor, 0):
             saw[entry.actor] = entry.seq
-        for actor, seq in (entry.deps or {}).items():
-            if seq > saw.get(actor, 0):
-                saw[actor] = seq
+        if entry.deps:
+            join_into(saw, entry.deps)
     return saw
 
 

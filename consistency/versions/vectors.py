@@ -1,0 +1,22 @@
+"""Compares and joins version vectors, which map each writer to its highest sequence number."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+
+def covers[K](vector: Mapping[K, int], other: Mapping[K, int]) -> bool:
+    """Return whether `vector` includes every update of `other`."""
+    return all(vector.get(actor, 0) >= seq for actor, seq in other.items())
+
+
+def beyond[K](vector: Mapping[K, int], known: Mapping[K, int]) -> dict[K, int]:
+    """Return the entries of `vector` that `known` does not cover."""
+    return {actor: seq for actor, seq in vector.items() if seq > known.get(actor, 0)}
+
+
+def join_into[K](target: dict[K, int], more: Mapping[K, int]) -> None:
+    """Raise the entries of `target` until it covers `more`."""
+    for actor, seq in more.items():
+        if seq > target.get(actor, 0):
+            target[actor] = seq
