@@ -231,11 +231,11 @@ class StrongPlane:
 
         Raises `NotCommitted` if every attempt conflicts. Exceptions from `change` propagate.
         """
-        clock = self._group.clock
-        until = clock.monotonic() + timeout_s
+        now = self._group.clock.monotonic
+        until = now() + timeout_s
 
         def left() -> float:
-            return max(0.0, until - clock.monotonic())
+            return max(0.0, until - now())
 
         tries, is_current = 0, bool(request_id)
         record = await self.read(store, key, left()) if is_current else self.peek(store, key)
@@ -259,7 +259,7 @@ class StrongPlane:
             write = self.propose(store, key, value, stamp, version, left(), request_id, tries)
             applied = await add_writes(write, max(stamp, record.stamp + 1))
             if tries < CONFLICTS_MAX:
-                until = max(until, clock.monotonic() + on_progress())
+                until = max(until, now() + on_progress())
             if written := write_of(store, key, applied):
                 return written
             self.counts["conflicts"] += 1

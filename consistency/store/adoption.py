@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
-from functools import partial
 from typing import Final
 
 from quorate.consistency.replica.states import GROUP, RegisterEntry, RegisterState, Vector, joined
@@ -61,8 +60,7 @@ async def owner_view(
     is_first = True
     while True:
         if core.is_home(key):
-            covered = partial(core.covers, Past(needed))
-            if not await plane.notification.until(covered, until):
+            if not await core.wait_to_cover(Past(needed), until):
                 raise _session_error(core, key)
             view, is_sure = None, not core.absent_holders(key) or bool(core.view(key).version)
         else:
@@ -85,7 +83,7 @@ async def _ask_owner(
     plane = core.plane
     own = core.view(key) if core.after_own_update(key, NO_PAST).vector else NOTHING
     wait_s = min(OWNER_WAIT_S, plane.left(until) * OWNER_WAIT_RATIO)
-    limit = plane.clock.monotonic() + wait_s if is_first and not needed else until
+    limit = plane.after(wait_s) if is_first and not needed else until
     past = Past(needed)
     write = plane.forwarded.last(core.name, key)
     is_awaited = is_first and write.version.stamp > core.floor(key)
@@ -155,7 +153,7 @@ def newer_write(core: Keyspace, key: str, remote: View | None) -> View | None:
 
     `remote` is the result of `owner_view`.
     """
-    if remote is None and core.plane.replica.read(core.name, key) is None:
+    if remote is None and core.state(key) is None:
         return None
     view = remote or core.view(key)
     record = core.record(key)

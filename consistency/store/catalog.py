@@ -36,6 +36,12 @@ def has_definitions(machine: Machine) -> bool:
     return bool(machine.kv_range(prefix=KEY_PREFIX, ns=NAMESPACE, limit=1))
 
 
+def stored_value(group: Group, key: str) -> Any:
+    """Return the value of one of quorate's own keys on this host, or None."""
+    row = group.machine.kv_get(key, NAMESPACE)
+    return row and record_of(row).value
+
+
 class Catalog:
     """One host's view of the store definitions.
 
@@ -119,8 +125,11 @@ class Catalog:
 
     def peek(self, name: str) -> StoreDef | None:
         """Return the definition in this host's copy of the group's state, if any."""
-        row = self._group.machine.kv_get(KEY_PREFIX + name, NAMESPACE)
-        return None if row is None else _definition(name, record_of(row).value)
+        return _definition(name, stored_value(self._group, KEY_PREFIX + name))
+
+    def find(self, name: str) -> StoreDef | None:
+        """Return the agreed definition, even if this host has not taken it yet."""
+        return self.agreed.get(name) or self.peek(name)
 
     def defined_at(self, name: str) -> int:
         """Return the revision of a store's definition, or 0 if this host does not know it."""
@@ -136,11 +145,9 @@ class Catalog:
         fresh: list[StoreDef] = []
         for row in self._group.machine.kv_rows(KEY_PREFIX, NAMESPACE):
             name = row.key.removeprefix(KEY_PREFIX)
-            if name not in self.agreed:
-                definition = _definition(name, record_of(row).value)
-                if definition is not None:
-                    self.take(definition._replace(merge=merges(name)))
-                    fresh.append(self.agreed[name])
+            if name not in self.agreed and (definition := _definition(name, record_of(row).value)):
+                self.take(definition._replace(merge=merges(name)))
+                fresh.append(self.agreed[name])
         return fresh
 
     def take(self, definition: StoreDef) -> None:
@@ -160,7 +167,7 @@ class Catalog:
 
     async def agree(self, wanted: StoreDef, timeout_s: float) -> None:
         """Register the store with the group. Raises `ConfigError` or `Unavailable`."""
-        known = self.agreed.get(wanted.name) or self.peek(wanted.name)
+        known = self.find(wanted.name)
         if known is None:
             record = {"resolver": wanted.resolver, "replicas": wanted.replicas}
             try:

@@ -19,7 +19,7 @@ from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring
 from quorate.consistency.ring.ports import COPY
 from quorate.consistency.store.admission import StoreBacklog
-from quorate.consistency.store.catalog import NAMESPACE, Catalog
+from quorate.consistency.store.catalog import NAMESPACE, Catalog, stored_value
 from quorate.consistency.store.forwarded_writes import ForwardedWrites
 from quorate.consistency.store.keyring import KEY_NAME, Keyring
 from quorate.consistency.store.lost_keys import LostKeys
@@ -29,7 +29,7 @@ from quorate.consistency.store.strong_changes import StrongChanges
 from quorate.consistency.store.waits import DurableQueue, ReplicationWaitQueue
 from quorate.consistency.strong_plane import StrongPlane
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
-from quorate.core.coordination.kv import KV, record_of
+from quorate.core.coordination.kv import KV
 from quorate.core.errors import (
     InvariantBroken,
     QuorateError,
@@ -94,6 +94,7 @@ class StoreContext(ReplicaHooks):
         self.context = context
         self.host_id = group.host_id
         self.me = (group.host_id,)
+        self.now = group.clock.monotonic
         self.clock = group.clock
         loop = group.own_loop
         kv = KV(group, NAMESPACE)
@@ -102,7 +103,7 @@ class StoreContext(ReplicaHooks):
         self.shadowed = ShadowedValues(self)
         self.strong_changes = StrongChanges(group)
         self.backlog = StoreBacklog()
-        self.forwarded = ForwardedWrites(group.clock.monotonic)
+        self.forwarded = ForwardedWrites(self.now)
         # Each wait follows an update, for which the writer has checked the caller's loop.
         self.durable = DurableQueue(context.make_future, group.deadlines)
         self.held = ReplicationWaitQueue(loop.create_future, group.deadlines)
@@ -121,9 +122,9 @@ class StoreContext(ReplicaHooks):
             context.cluster,
             context.secret,
             kv,
-            peek=self._peek_key,
+            peek=partial(stored_value, group, KEY_NAME),
             fresh_bytes=context.fresh_bytes,
-            now=group.clock.monotonic,
+            now=self.now,
             stable=self.stable,
         )
         self.lost_keys = LostKeys(group)
@@ -188,10 +189,6 @@ class StoreContext(ReplicaHooks):
         replica.clocks.check()
         return replica.hlc.now(floor)
 
-    def _peek_key(self) -> object:
-        row = self.group.machine.kv_get(KEY_NAME, NAMESPACE)
-        return None if row is None else record_of(row).value
-
     def stable(self) -> Mapping[int, int]:
         """Return the vector of updates that every owner has on disk."""
         replica, ring = self.replica, self.replica.ring
@@ -204,10 +201,14 @@ class StoreContext(ReplicaHooks):
 
     def until(self, timeout: float | None) -> float:
         """Return the monotonic deadline of a call that starts now. Raises `UsageError`."""
-        return self.clock.monotonic() + self.group.seconds(timeout)
+        return self.now() + self.group.seconds(timeout)
+
+    def after(self, seconds: float, until: float = math.inf) -> float:
+        """Return the time `seconds` from now, or the deadline `until` if that is earlier."""
+        return min(until, self.now() + seconds)
 
     def left(self, until: float) -> float:
-        return max(0.0, until - self.clock.monotonic())
+        return max(0.0, until - self.now())
 
     def check(self) -> None:
         """Raise the error that prevents this host from serving requests, if there is one."""
@@ -220,8 +221,12 @@ class StoreContext(ReplicaHooks):
 
     async def pause(self, pause_s: float, until: float) -> None:
         """Wait for a notification, for `pause_s` or until the deadline, and then `check`."""
-        await self.notification.wait(min(until, self.clock.monotonic() + pause_s))
+        await self.notification.wait(self.after(pause_s, until))
         self.check()
+
+    def wait_for_ring(self, until: float) -> Awaitable[bool]:
+        """Wait until this host knows who owns which keys. Return False at the deadline."""
+        return self.notification.until(lambda: self.placement is not None, until)
 
     async def wait_for_ack(self, until: float) -> None:
         """Wait for a peer's acknowledgement, any other notification, or the deadline."""
@@ -314,13 +319,6 @@ class StoreContext(ReplicaHooks):
             return len(both) <= replicas and self.host_id in ring.before
         return len(ring.hosts) <= replicas and self.host_id in ring.hosts
 
-    def may_miss(self, partition: int, replicas: int, past: Mapping[int, int]) -> bool:
-        """Return whether this partition may lack an update in `past`, even if `past` is covered.
-
-        That happens if the update's host was unreachable when the partition moved here.
-        """
-        return not self.replica.merger.missing(partition, replicas).isdisjoint(past)
-
     def homes(self, partition: int, replicas: int) -> tuple[str, ...]:
         """Return the hosts that have a complete copy of a partition.
 
@@ -357,7 +355,8 @@ class StoreContext(ReplicaHooks):
         Hosts that have failed recently follow the others. Hosts with a stalled disk are next, and
         silent hosts come last.
         """
-        context, stalled, failed = self.context, self.timeouts.stalled, self.timeouts.has_failed
+        context = self.context
+        stalled = self.timeouts.stalled
         reached = [h for h in hosts if h != self.host_id and context.is_up(h)]
         silent = [host for host in reached if self.timeouts.is_silent(host)]
         for host in silent:
@@ -365,8 +364,12 @@ class StoreContext(ReplicaHooks):
         for host in reached:
             if host in stalled:
                 self.timeouts.refresh(host)
-        by_distance = sorted(reached, key=lambda h: (context.rtt_s(h) or 0.0, h))
-        return sorted(by_distance, key=lambda h: (h != first, h in silent, h in stalled, failed(h)))
+
+        def rank(host: str) -> tuple[Any, ...]:
+            doubts = host in silent, host in stalled, self.timeouts.has_failed(host)
+            return host != first, doubts, context.rtt_s(host) or 0.0, host
+
+        return sorted(reached, key=rank)
 
     def _disk_has_stalled(self) -> bool:
         return self._replica is not None and self._replica.log.has_stalled()
@@ -468,7 +471,7 @@ class StoreContext(ReplicaHooks):
         `until`.
         """
         if self.volatile is None:
-            done = self.volatile = self.group.own_loop.create_future()
+            done = self.volatile = self.future()
             self.replica.mark_volatile(partial(resolve, done))
         if self.volatile.done():
             return

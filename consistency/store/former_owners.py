@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
-from quorate.consistency.store.catalog import NAMESPACE
-from quorate.core.coordination.kv import record_of
+from quorate.consistency.store.catalog import stored_value
 from quorate.core.group.group import Group
 
 KEY = "former_owners"
@@ -26,8 +25,7 @@ class Departure(NamedTuple):
 
 def departures(group: Group) -> dict[str, Departure]:
     """Return the record by host. Leaders of earlier releases record no departures."""
-    row = group.machine.kv_get(KEY, NAMESPACE)
-    stored: dict[str, list[Any]] = {} if row is None else record_of(row).value
+    stored: dict[str, list[Any]] = stored_value(group, KEY) or {}
     return {host: Departure(*fields[:2]) for host, fields in stored.items()}
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Mapping, Sequence
 from copy import copy
 from functools import partial
 from typing import NamedTuple
@@ -73,7 +73,8 @@ class Keyspace:
         self.plane = plane
         self.name = definition.name
         self.called = f"store {plane.catalog.public_name(self.name)!r}, key"
-        self.definition = definition
+        self.state = partial(plane.replica.read, self.name)
+        """Returns the state of a key in this host's replica, or None."""
         self.merger: Merger | None = None
         self.whole = False
         self.among: Among = None
@@ -107,6 +108,10 @@ class Keyspace:
         narrow = copy(self)
         narrow.among = elements
         return narrow
+
+    def shard(self, key: str) -> tuple[int, int]:
+        """Return the key's partition, and the number of its replicas."""
+        return self.plane.replica.partition_of(self.name, key), self.definition.replicas
 
     # --- ownership --------------------------------------------------------------------------------
 
@@ -147,8 +152,7 @@ class Keyspace:
         plane = self.plane
         if self.whole or not plane.has_orphans() or plane.placement is None:
             return []
-        partition = plane.replica.partition_of(self.name, key)
-        hosts = plane.orphaned_by(partition, self.definition.replicas)
+        hosts = plane.orphaned_by(*self.shard(key))
         if hosts:
             # A host that left the ring before the key was created never had it.
             created_at, left = plane.created_at.get(self.name), departures(plane.group)
@@ -164,7 +168,7 @@ class Keyspace:
         owner must not overtake such an update.
         """
         replica = self.plane.replica
-        seq = version_of(replica.read(self.name, key)).updates.get(replica.actor, 0)
+        seq = version_of(self.state(key)).updates.get(replica.actor, 0)
         if not seq or set(self.homes(key)) <= set(replica.holders(self.name, key, seq)):
             return past
         return past._replace(vector=joined(dict(past.vector), {replica.actor: seq}))
@@ -207,7 +211,7 @@ class Keyspace:
         """
         check_key(key)
         replica = self.plane.replica
-        state = replica.read(self.name, key)
+        state = self.state(key)
         if state is None and replica.quarantine.rows:
             replica.quarantine.check(self.name, key)
         record = self.record(key)
@@ -217,7 +221,7 @@ class Keyspace:
 
     def crdt(self, key: str) -> CrdtState | None:
         """Return the key's CRDT on this host, unless a strong record hides it."""
-        state = self.plane.replica.read(self.name, check_key(key))
+        state = self.state(check_key(key))
         if isinstance(state, CrdtState) and not self.plane.shadowed.hides(self.name, key, state):
             return state
         return None
@@ -228,9 +232,8 @@ class Keyspace:
 
     def synced(self, key: str) -> bool:
         """Return whether the key's local state is on disk."""
-        replica = self.plane.replica
-        state = replica.read(self.name, key)
-        return state is None or state.lsn <= replica.synced_lsn
+        state = self.state(key)
+        return state is None or state.lsn <= self.plane.replica.synced_lsn
 
     def whole_with_past(self, key: str) -> bool:
         """Return whether this host has the causal dependencies of the key's state.
@@ -239,7 +242,7 @@ class Keyspace:
         register shows a single write, and the session's next read waits for that write's
         dependencies.
         """
-        state = self.plane.replica.read(self.name, key)
+        state = self.state(key)
         if not isinstance(state, CrdtState) or not state.deps:
             return True
         deps = dict(state.deps)
@@ -250,14 +253,17 @@ class Keyspace:
         """Return whether an update of the key in `past` may be missing
         (`StoreContext.may_miss`).
         """
-        partition = self.plane.replica.partition_of(self.name, key)
-        return self.plane.may_miss(partition, self.definition.replicas, past.vector)
+        return not self.plane.replica.merger.missing(*self.shard(key)).isdisjoint(past.vector)
 
     def covers(self, past: Past) -> bool:
         """Return whether this host has every update in `past` that is addressed to it."""
         return self.plane.strong.applied_index >= past.strong and self.plane.replica.covers(
             past.vector
         )
+
+    def wait_to_cover(self, past: Past, until: float) -> Awaitable[bool]:
+        """Wait until this host has applied `past`. Return False at the deadline."""
+        return self.plane.notification.until(partial(self.covers, past), until)
 
     # --- precondition checks ----------------------------------------------------------------------
 
@@ -311,9 +317,8 @@ class Keyspace:
 
     def versions_seen(self, key: str) -> dict[int, int]:
         """Return the version vector of the key's updates that this host has seen."""
-        replica = self.plane.replica
-        context = version_of(replica.read(self.name, check_key(key))).context
-        return joined(replica.merger.cut_of(self.name, key), context)
+        context = version_of(self.state(check_key(key))).context
+        return joined(self.plane.replica.merger.cut_of(self.name, key), context)
 
     def statistics(self) -> Mapping[str, object]:
         return {} if self.merger is None else self.merger.statistics()

@@ -39,8 +39,7 @@ class LargeMessages:
 
     async def _forget(self, number: int) -> None:
         plane = self._plane
-        until = plane.clock.monotonic() + KEPT_S
-        await plane.notification.until(lambda: number not in self._kept, until)
+        await plane.notification.until(lambda: number not in self._kept, plane.after(KEPT_S))
         self.drop(number)
 
     def drop(self, number: int) -> None:

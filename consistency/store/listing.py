@@ -9,6 +9,7 @@ import asyncio
 import heapq
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 from quorate.consistency.store.adoption import is_weak, wait_for_owners
 from quorate.consistency.store.keyspace import Keyspace
@@ -112,7 +113,7 @@ class Listing:
         if core.is_home(key):
             return exists_here
         past = core.after_own_update(key, Past({}, plane.strong.applied_index))
-        is_strong_here = exists_here and plane.replica.read(core.name, key) is None
+        is_strong_here = exists_here and core.state(key) is None
         for peer in core.reachable_owners(key):
             with suppress(Unavailable):
                 share_s = min(plane.left(until), SETTLE_TIMEOUT_S)
@@ -142,9 +143,8 @@ class Listing:
             return self.here(prefix, after, limit)
 
         def answers_for(key: str) -> bool:
-            if plane.replica.owns(core.name, key) or core.is_home(key):
-                return True
-            return not plane.nearest(core.homes(key))
+            is_owner = plane.replica.owns(core.name, key) or core.is_home(key)
+            return is_owner or not plane.nearest(core.homes(key))
 
         return self.here(prefix, after, limit, answers_for)
 
@@ -163,16 +163,11 @@ class Listing:
         """List the keys that exist on this host, optionally only those that are `wanted`."""
         name, replica, strong = self._core.name, self._core.plane.replica, self._core.plane.strong
 
-        def local(after: str, size: int) -> list[str]:
-            return replica.keys_under(name, prefix, after, size)
-
         if wanted is None and not replica.key_states.store(name).has_had_keys:
             return strong.keys(name, prefix, after, limit)
-        alive = self._existing(local, after, limit, wanted)
+        alive = self._existing(partial(replica.keys_under, name, prefix), after, limit, wanted)
         if strong.has_any(name):
-            also = self._existing(
-                lambda at, size: strong.keys(name, prefix, at, size), after, limit, wanted
-            )
+            also = self._existing(partial(strong.keys, name, prefix), after, limit, wanted)
             alive = heapq.nsmallest(limit, {*alive, *also})
         return alive
 

@@ -11,9 +11,9 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from quorate.consistency.replica.merge import MS_SHIFT
-from quorate.consistency.store.catalog import NAMESPACE
+from quorate.consistency.store.catalog import NAMESPACE, stored_value
 from quorate.consistency.store.tokens import Past
-from quorate.core.coordination.kv import KV, record_of
+from quorate.core.coordination.kv import KV
 from quorate.core.group.group import Group
 
 KEY = "lost"
@@ -46,8 +46,8 @@ class LostKeys:
         machine = self._group.machine
         if machine.revision != self._revision:
             self._revision = machine.revision
-            row = machine.kv_get(KEY, NAMESPACE)
-            loss = None if row is None else Loss(*record_of(row).value[: len(Loss._fields)])
+            fields = stored_value(self._group, KEY)
+            loss = Loss(*fields[: len(Loss._fields)]) if fields else None
             self._latest = loss if loss and loss.first_revision == machine.first_revision else None
         return self._latest
 
@@ -67,8 +67,8 @@ class LostKeys:
         """
         machine = await self._group.read_point("linearizable", None)
         known, row = self.latest, machine.kv_get(KEY, NAMESPACE)
-        is_recent = known is not None and (stamp - known.stamp) >> MS_SHIFT < SAME_LOSS_MS
-        if known is not None and is_recent and set(hosts) <= set(known.hosts):
+        is_recent = known and (stamp - known.stamp) >> MS_SHIFT < SAME_LOSS_MS
+        if known and is_recent and set(hosts) <= set(known.hosts):
             return
         loss = Loss(machine.first_revision, machine.applied_index + 1, stamp, sorted(hosts))
         version = 0 if row is None else row.version

@@ -141,10 +141,8 @@ def check_merge(merge: MergeFunction, samples: Iterable[Any] | None = None) -> i
 
 
 def _groups(family: Sequence[Any]) -> list[tuple[Any, ...]]:
-    groups = (
-        [(a, a) for a in family] + list(combinations(family, 2)) + list(combinations(family, 3))
-    )
-    return groups[:TRIPLES_MAX]
+    twins = ((value, value) for value in family)
+    return [*twins, *combinations(family, 2), *combinations(family, 3)][:TRIPLES_MAX]
 
 
 def counterexample(merge: MergeFunction, group: Sequence[Any]) -> str:
@@ -152,39 +150,40 @@ def counterexample(merge: MergeFunction, group: Sequence[Any]) -> str:
 
     Exceptions from `merge` propagate.
     """
+
+    def merged(*values: Any) -> Any:
+        """Merge copies, because the function may change its arguments."""
+        return merge([codec.decode_value(codec.encode_value(value)) for value in values])
+
     values = list(group)
-    first = merge(_copy(values))
-    if canonical(first) != canonical(merge(_copy(values))):
+    first = merged(*values)
+    expected = canonical(first)
+    if canonical(merged(*values)) != expected:
         return f"is not deterministic: it returned two different results for {_shown(values)}"
-    turned = merge(_copy(values[::-1]))
-    if canonical(first) != canonical(turned):
+    turned = merged(*values[::-1])
+    if canonical(turned) != expected:
         return (
             f"is not commutative: {_shown(values)} gives {_shown(first)}, but the reverse order "
             f"gives {_shown(turned)}"
         )
-    if canonical(merge(_copy([first, first]))) != canonical(first):
+    if canonical(merged(first, first)) != expected:
         return f"is not idempotent: {_shown(first)} merged with itself gives something else"
     if len(values) > 2:
-        left = merge(_copy([merge(_copy(values[:-1])), values[-1]]))
-        right = merge(_copy([values[0], merge(_copy(values[1:]))]))
-        if not canonical(left) == canonical(right) == canonical(first):
+        left = merged(merged(*values[:-1]), values[-1])
+        right = merged(values[0], merged(*values[1:]))
+        if not canonical(left) == canonical(right) == expected:
             return (
                 f"is not associative: {_shown(values)} gives {_shown(first)}, {_shown(left)} or "
                 f"{_shown(right)}, depending on how it is grouped"
             )
     for value in values:
-        again = merge(_copy([first, value]))
-        if canonical(again) != canonical(first):
+        again = merged(first, value)
+        if canonical(again) != expected:
             return (
                 f"is not idempotent: {_shown(first)}, which holds {_shown(value)}, merged with it "
                 f"again gives {_shown(again)}"
             )
     return ""
-
-
-def _copy(values: list[Any]) -> list[Any]:
-    """Copy the values, so that a function that mutates its arguments cannot affect the check."""
-    return [codec.decode_value(codec.encode_value(value)) for value in values]
 
 
 def _shown(value: Any) -> str:
@@ -198,9 +197,8 @@ class Merger:
     Any failure is raised as `MergeFailed`, and the caller then keeps the values as siblings.
     """
 
-    def __init__(self, merge: MergeFunction, *, check_every_calls: int = CHECK_EVERY_CALLS) -> None:
+    def __init__(self, merge: MergeFunction) -> None:
         self.merge = merge
-        self._check_every_calls = check_every_calls
         self._calls = 0
         self._failed = 0
 
@@ -209,10 +207,9 @@ class Merger:
         self._calls += 1
         try:
             decoded = [codec.decode_value(value) for value in values]
-            if self._calls % self._check_every_calls == 1 or self._check_every_calls == 1:
-                broken = counterexample(self.merge, decoded)
-                if broken:
-                    raise MergeFailed(f"the merge function {broken}")
+            is_checked = self._calls % CHECK_EVERY_CALLS == 1
+            if is_checked and (broken := counterexample(self.merge, decoded)):
+                raise MergeFailed(f"the merge function {broken}")
             return codec.encode_value(self.merge(decoded))
         except MergeFailed:
             self._failed += 1

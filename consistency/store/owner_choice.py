@@ -52,12 +52,13 @@ async def first_answer[T](
                 del asked[task]
                 if task.cancelled():
                     plane.check()
-                result = task.result()
-                if not isinstance(result, QuorateError):
-                    return result
-                if not isinstance(result, Unavailable):
-                    raise result
-                last = result
+                match task.result():
+                    case Unavailable() as error:
+                        last = error
+                    case QuorateError() as error:
+                        raise error
+                    case answer:
+                        return answer
             if not done:
                 # The others are pinged too, so that several silent owners cost only one wait.
                 for peer in (*asked.values(), *waiting):
@@ -106,10 +107,10 @@ async def answering_owner(
     Raises:
         NotCommitted: None had answered by the deadline.
     """
-    timeouts, clock = plane.timeouts, plane.clock
-    late_at = clock.monotonic() + CHECK_EVERY_S
+    timeouts = plane.timeouts
+    late_at = plane.after(CHECK_EVERY_S)
     while peers := plane.nearest(owners):
-        late = clock.monotonic() >= late_at
+        late = plane.now() >= late_at
         # An owner behind a busy link is a better choice than one with a stalled disk.
         preferred = [peer for peer in peers if peer not in timeouts.stalled]
         if all(timeouts.is_silent(peer, ALL_SILENT_S) for peer in preferred):
@@ -128,6 +129,6 @@ async def answering_owner(
                 f"none of the key's owners {', '.join(peers)} answered before the deadline; "
                 "nothing was written"
             )
-        if not await plane.notification.wait(min(until, clock.monotonic() + CHECK_EVERY_S)):
+        if not await plane.notification.wait(plane.after(CHECK_EVERY_S, until)):
             plane.check()
     return None

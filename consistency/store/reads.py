@@ -120,7 +120,7 @@ class Reads:
         plane.check()
         if plane.strong.has_any(core.name):
             return None
-        state = plane.replica.read(core.name, key)
+        state = core.state(key)
         if type(state) is not RegisterState or state.lsn > plane.replica.synced_lsn:
             return None
         entries = state.entries
@@ -136,11 +136,8 @@ class Reads:
         return entry
 
     def _saw(self, session: Session, key: str, seen: ReadResult) -> None:
-        view = seen.view
-        index = seen.seen_at
-        if index is None:
-            index = self.strong_index(key)
-        session.saw(view.saw, index, view.stamp)
+        index = self.strong_index(key) if seen.seen_at is None else seen.seen_at
+        session.saw(seen.view.saw, index, seen.view.stamp)
 
     def strong_index(self, key: str) -> int:
         """Return the log index that a read of this key has observed, or 0 if there is none."""
@@ -207,7 +204,7 @@ class Reads:
     ) -> ReadResult:
         """Read here if this host catches up soon enough, and otherwise from another owner."""
         core, plane = self._core, self._plane
-        if not await plane.notification.until(lambda: plane.placement is not None, until):
+        if not await plane.wait_for_ring(until):
             raise self._stale(key)  # without a ring, this host does not know what it owns
         home = core.is_home(key)
         if home and level == "session" and self._shows_all(key, past) and core.synced(key):
@@ -218,11 +215,7 @@ class Reads:
         while True:
             left_s = plane.left(until)
             if home:
-                max_wait = (
-                    until
-                    if isinstance(level, Bounded)
-                    else min(until, plane.clock.monotonic() + MAX_WAIT_S)
-                )
+                max_wait = until if isinstance(level, Bounded) else plane.after(MAX_WAIT_S, until)
                 try:
                     return ReadResult(await self.here(key, level, past, max_wait), plane.host_id)
                 except StaleReplica as stale:
@@ -237,8 +230,7 @@ class Reads:
             plane.check()
             if not plane.left(until) or (isinstance(level, Bounded) and self._unreachable()):
                 raise here or self._stale(key) from last
-            pause_s = min(plane.left(until), CHECK_AGAIN_S)
-            await plane.notification.wait(plane.clock.monotonic() + pause_s)
+            await plane.notification.wait(plane.after(CHECK_AGAIN_S, until))
             home = core.is_home(key)
 
     def _shows_all(self, key: str, past: Past) -> bool:
@@ -253,9 +245,10 @@ class Reads:
 
         A session must not observe state that a crash could lose.
         """
-        if not await self._plane.notification.until(lambda: self._shows_all(key, past), until):
-            return False
-        return await self.synced(key, until)
+        shows_all = partial(self._shows_all, key, past)
+        return await self._plane.notification.until(shows_all, until) and await self.synced(
+            key, until
+        )
 
     async def synced(self, key: str, until: float) -> bool:
         """Wait until the key's local state is on disk. Return False at the deadline."""
@@ -277,7 +270,7 @@ class Reads:
         while True:
             unreachable = () if on_partition == "pause" else self._unreachable()
             try:
-                now = plane.clock.monotonic()
+                now = plane.now()
                 if not unreachable or (self._core.is_home(key) and self._within(bound, now)):
                     return await self._elsewhere_or_here(key, bound, NO_PAST, until)
                 return await self._among_reachable(key, bound, unreachable, until)
@@ -297,7 +290,7 @@ class Reads:
     ) -> ReadResult:
         """Read all writes of the reachable members, and what reachable owners have of others."""
         core, plane = self._core, self._plane
-        await self._strongly_fresh(key, bound, plane.clock.monotonic(), until)
+        await self._strongly_fresh(key, bound, plane.now(), until)
         asked = [host for host in plane.replica.others() if host not in unreachable]
         heads = await heads_of(plane, asked, until)
         if heads is None:
@@ -305,14 +298,12 @@ class Reads:
         makers, here = plane.replica.actors, {*asked, plane.host_id}
         past = Past({actor: seq for actor, seq in heads.items() if makers.get(actor) in here})
         # A member may fail before its updates arrive, so each attempt has a time limit.
-        limit = min(until, plane.clock.monotonic() + ATTEMPT_S)
+        limit = plane.after(ATTEMPT_S, until)
         try:
             await self._forward.gather(core, key, limit, past)
         except NotCommitted as error:
             raise self._too_old(key, bound) from error
-        if core.is_home(key) and not await plane.notification.until(
-            lambda: core.covers(past), limit
-        ):
+        if core.is_home(key) and not await core.wait_to_cover(past, limit):
             raise self._too_old(key, bound)
         return ReadResult(core.view(key), plane.host_id, True, None, unreachable)
 
@@ -329,7 +320,7 @@ class Reads:
     async def _fresh(self, key: str, bound: Bounded, until: float) -> None:
         """Wait until what this host has is within the bound. Raises `StaleReplica`."""
         plane = self._plane
-        started = plane.clock.monotonic()
+        started = plane.now()
         await self._strongly_fresh(key, bound, started, until)
         while not self._within(bound, started):
             if self._unreachable() or not await probe(plane, started, until):

@@ -55,6 +55,11 @@ def routes(store: str) -> dict[int, list[str]]:
     return found
 
 
+def _store_of(core: Keyspace) -> str:
+    """Return the name of the store with the request IDs of `core`, which has the same owners."""
+    return f"{STORE}{core.definition.replicas}"
+
+
 def made_before(deps: object, floor: int) -> Update:
     """Stand in for an update whose ID was found. It is called only if the ID has since expired."""
     raise NotCommitted("the request ID expired during this call; nothing was written")
@@ -93,11 +98,11 @@ class RequestIds:
         self, wanted: UpdateRequest, attempt: Callable[[UpdateRequest], Awaitable[Receipt]]
     ) -> Receipt:
         """Run `attempt` under the retry policy, with the same request ID each time."""
-        group, clock = self._plane.group, self._plane.clock
+        group = self._plane.group
         request_id = group.once.name(wanted.request_id or None, wanted.retry) or ""
 
         def once(left_s: float) -> Awaitable[Receipt]:
-            until = clock.monotonic() + left_s
+            until = self._plane.after(left_s)
             return attempt(wanted._replace(until=until, request_id=request_id, retry=None))
 
         timeout_s, retry = self._plane.left(wanted.until), wanted.retry
@@ -105,7 +110,7 @@ class RequestIds:
 
     async def find(self, core: Keyspace, key: str, wanted: UpdateRequest) -> FirstResult | None:
         """Return the result of the update with this request ID, if this host has it."""
-        name = f"{STORE}{core.definition.replicas}"
+        name = _store_of(core)
         if name not in self._counts:
             await self._ready(name, core.definition.replicas, wanted.until)
             self._counts[name] = 0
@@ -117,8 +122,7 @@ class RequestIds:
         state = self._plane.replica.read(*self._place(core, key, request_id))
         if not isinstance(state, RegisterState) or not state.entries:
             return None
-        kept = state.entries[-1].value
-        if kept is None:
+        if (kept := state.entries[-1].value) is None:
             return None
         fields = codec.loads(kept)
         return FirstResult(Version(*fields[:3]), *fields[3:5])
@@ -138,12 +142,12 @@ class RequestIds:
 
     def known(self, core: Keyspace, key: str, request_id: str) -> bool:
         """Return whether this host has the ID, without creating the store of IDs."""
-        exists = f"{STORE}{core.definition.replicas}" in self._plane.replica.key_states.stores
+        exists = _store_of(core) in self._plane.replica.key_states.stores
         return exists and self.peek(core, key, request_id) is not None
 
     def admit(self, core: Keyspace, key: str, request_id: str) -> None:
         """Check that an update and its ID fit in one batch, and raise an error if not."""
-        name = f"{STORE}{core.definition.replicas}"
+        name = _store_of(core)
         if self._counts[name] >= REQUESTS_MAX:
             raise Overloaded("this host has reached its hourly limit of request IDs; retry later")
         scope = f"topic {key!r}" if core.called == "topic" else f"store {core.name!r}"
@@ -194,7 +198,7 @@ class RequestIds:
 
     def _place(self, core: Keyspace, key: str, request_id: str) -> tuple[str, str]:
         """Return the (store, key) of an ID, in the same partition as the updated key."""
-        name = f"{STORE}{core.definition.replicas}"
+        name = _store_of(core)
         request = key_of(thing_of(core.name, key), request_id)
         prefixes = routes(name)[self._plane.replica.partition_of(core.name, key)]
         return name, f"{prefixes[request[0] % len(prefixes)]}/{request.hex()}"
@@ -226,7 +230,7 @@ class RequestIds:
         """Delete the ID if it has expired, and return whether it remains."""
         replica = self._plane.replica
         state = replica.read(name, key)
-        if not isinstance(state, RegisterState) or all(one.value is None for one in state.entries):
+        if not isinstance(state, RegisterState) or state.is_dead:
             return False
         age_ms = now_ms - (state.stamp >> 16)
         own = state.entries[-1].actor == replica.actor

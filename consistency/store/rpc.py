@@ -82,8 +82,9 @@ class StoreRpc:
         self._answer = answer
         self._large_messages = LargeMessages(plane, plane.group.requests.ask)
         self._counts: dict[str, int] = dict.fromkeys((*METHODS, "answered", "hinted"), 0)
+        handle = plane.group.requests.handle
         for method in METHODS:
-            plane.group.requests.handle(method, self._handler(method))
+            handle(method, partial(self._on_request, method))
         self._draining = 0
         """How many stopping peers wait for the end of the updates forwarded to them."""
         self.stopping: set[str] = set()
@@ -91,20 +92,15 @@ class StoreRpc:
         self._releases: dict[str, Callable[[list[str]], None]] = {}
         """One callback per owner, so that each owner gets its released IDs in one message."""
         release = plane.group.once.tracker.release
-        plane.group.requests.handle(RELEASE, lambda _, ids, reply: reply(release(ids)))
-        plane.group.requests.handle(STOPPING, self._on_stopping)
-        plane.group.requests.handle(LONG, self._on_long)
-        plane.group.requests.handle(
-            REST, lambda _, args, reply: reply(self._large_messages.part(args))
-        )
+        handle(RELEASE, lambda _, ids, reply: reply(release(ids)))
+        handle(STOPPING, self._on_stopping)
+        handle(LONG, self._on_long)
+        handle(REST, lambda _, args, reply: reply(self._large_messages.part(args)))
 
     # --- incoming requests ------------------------------------------------------------------------
 
-    def _handler(self, method: str) -> Callable[[str, list[Any], Reply], None]:
-        def handle(peer: str, args: list[Any], reply: Reply) -> None:
-            self._plane.spawn(self._serve(method, args, reply), f"{method} for {peer}")
-
-        return handle
+    def _on_request(self, method: str, peer: str, args: list[Any], reply: Reply) -> None:
+        self._plane.spawn(self._serve(method, args, reply), f"{method} for {peer}")
 
     async def _serve(self, method: str, args: list[Any], reply: Reply) -> None:
         self._counts["answered"] += 1
@@ -127,7 +123,7 @@ class StoreRpc:
                 method, reference, wait_ms = args
                 if method not in METHODS:
                     raise UsageError(f"unknown store request {method!r:.40}")
-                until = self._plane.clock.monotonic() + min(int(wait_ms), 60_000) / 1000
+                until = self._plane.after(min(int(wait_ms), 60_000) / 1000)
                 whole = await self._large_messages.fetch(peer, reference, until)
             except QuorateError as error:
                 reply([False, type(error).__name__, str(error)[:500], "not_applied"])
@@ -165,7 +161,7 @@ class StoreRpc:
     async def ask(self, peer: str, method: str, args: list[Any], timeout_s: float) -> Any:
         """Send one request and return its result. Remote errors are raised here."""
         self._counts[method] += 1
-        until = self._plane.clock.monotonic() + timeout_s
+        until = self._plane.after(timeout_s)
         try:
             answer = await self._send(peer, method, args, timeout_s)
         except OverloadTimeout:
@@ -208,9 +204,9 @@ class StoreRpc:
         try:
             plain, index = await self.ask(peer, READ, args, timeout_s)
             return View.from_plain(plain), int(index)
+        except QuorateError:
+            raise
         except (TypeError, ValueError) as error:
-            if isinstance(error, QuorateError):
-                raise
             raise NotCommitted(f"host {peer!r} sent an invalid response to a read") from error
 
     async def write(
@@ -222,8 +218,9 @@ class StoreRpc:
         Raises `Overloaded` instead if the last owner was overloaded.
         """
         plane = self._plane
-        past = NO_PAST if wanted.session is None else wanted.session.past
-        past = core.after_own_update(key, past)
+        past = core.after_own_update(
+            key, NO_PAST if wanted.session is None else wanted.session.past
+        )
         # The owner may lack this host's last write of the key, and its clock may be behind.
         forwarded = plane.forwarded.last(core.name, key)
         floor = max(past.stamp, core.floor(key), forwarded.version.stamp)
@@ -236,7 +233,7 @@ class StoreRpc:
             owners.remove(peer)
             if peer in self.stopping:
                 continue
-            now = plane.clock.monotonic()
+            now = plane.now()
             wait_s = plane.backlog.wait_s(plane.replica, peer, now, is_forwarded=True)
             links = 2 if wanted.wait_for > 1 else 1  # the owner must replicate the update as well
             if refusal := plane.backlog.check(core.name, links * wait_s, wanted.until, now):
@@ -268,7 +265,7 @@ class StoreRpc:
                 if isinstance(error, StaleReplica) or not plane.left(wanted.until):
                     raise
                 if refusal := error if isinstance(error, Overloaded) else None:
-                    plane.backlog.on_refused(peer, refusal, left_s, plane.clock.monotonic())
+                    plane.backlog.on_refused(peer, refusal, left_s, plane.now())
                 continue
             except Unavailable as error:
                 if error.outcome == "not_applied":
@@ -283,7 +280,7 @@ class StoreRpc:
                 plane.forwarded.add(core.name, key, write)
             return receipt
         if refusal is not None:
-            return await fail_soon(plane.group.own_loop.create_future(), refusal)
+            return await fail_soon(plane.future(), refusal)
         self._counts["hinted"] += 1
         return None
 
@@ -371,16 +368,15 @@ class StoreRpc:
         Owners that do not answer within `VERSION_TIMEOUT_S` are omitted.
         """
         plane = self._plane
-        here = version_of(plane.replica.read(core.name, key))
+        here = version_of(core.state(key))
         if core.is_home(key):
             return [here]
         own = core.after_own_update(key, NO_PAST).vector
-        question = [core.name, key]
         answers = await plane.gather(
-            self.ask(peer, VERSION, question, VERSION_TIMEOUT_S)
+            self.ask(peer, VERSION, [core.name, key], VERSION_TIMEOUT_S)
             for peer in plane.nearest(core.homes(key))
         )
-        found = [KeyVersion(vector_from(one[0]), vector_from(one[1])) for one in answers]
+        found = [KeyVersion(*map(vector_from, answer[:2])) for answer in answers]
         return [*found, here] if own or (here.context and not found) else found
 
     async def _absorb(self, core: Keyspace, key: str, wire: Any, until: float) -> None:

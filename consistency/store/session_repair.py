@@ -18,7 +18,7 @@ ASKING_RATIO: Final = 0.5
 
 async def probe(plane: StoreContext, started: float, until: float) -> bool:
     """Probe all members unless that was just done, and wait. Return False at the deadline."""
-    now = plane.clock.monotonic()
+    now = plane.now()
     if now >= until:
         return False
     if plane.replica.freshness.last_probe_at < max(started, now - PROBE_AGAIN_S):
@@ -32,7 +32,7 @@ async def heads_of(plane: StoreContext, hosts: Sequence[str], until: float) -> V
     """Return how far the updates of this host and of `hosts` go now.
 
     Returns None if one of them is unreachable or has not answered by the deadline."""
-    replica, started = plane.replica, plane.clock.monotonic()
+    replica, started = plane.replica, plane.now()
     while (heads := replica.freshness.heads(hosts, started)) is None:
         if not all(map(plane.context.is_up, hosts)) or not await probe(plane, started, until):
             return None
@@ -41,7 +41,7 @@ async def heads_of(plane: StoreContext, hosts: Sequence[str], until: float) -> V
 
 def needs_check(plane: StoreContext, session: Session) -> bool:
     """Return whether `check_session` has anything to do; cheap enough for every call."""
-    if not session.is_read or plane.lost_keys.unknown_to(session.past) is not None:
+    if not session.is_read or plane.lost_keys.unknown_to(session.past):
         return True
     return bool(_may_be_lost(plane, session))
 
@@ -103,7 +103,7 @@ async def _drop_lost_writes(plane: StoreContext, session: Session, until: float)
     if not suspects or plane.context.cut_off():
         return
     wanted = {actor: session.vector[actor] for actor in suspects}
-    until = plane.clock.monotonic() + plane.left(until) * ASKING_RATIO
+    until = plane.after(plane.left(until) * ASKING_RATIO)
     try:  # the writer may be a member that this host has not heard of yet
         await plane.group.read_point("linearizable", plane.left(until))
     except Unavailable:

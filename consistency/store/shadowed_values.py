@@ -102,13 +102,9 @@ class ShadowedValues:
                 and entry.seq > seen.get(entry.actor, 0)
                 and entry.value not in (None, record.value)
             ]
-            if late and self._is_complete(store, key):
+            replica = plane.replica
+            if late and replica.merger.is_complete(replica.key_states.store(store), key):
                 self._report(store, key, record, late, "hidden")
-
-    def _is_complete(self, store: str, key: str) -> bool:
-        """Return whether the key's shard is complete. Old values that fill it are not conflicts."""
-        replica = self._plane.replica
-        return replica.merger.is_complete(replica.key_states.store(store), key)
 
     # --- CRDTs ------------------------------------------------------------------------------------
 

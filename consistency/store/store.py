@@ -163,7 +163,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 if started := self._direct.put(key, data, level, timeout):
                     return await started
             elif proposed := (direct := self._direct).put_strongly(key, data, timeout):
-                began = self._plane.clock.monotonic()
+                began = self._plane.now()
                 try:
                     return direct.strong_receipt(key, await proposed)
                 except NoQuorum, NotFound:  # not applied: the general path retries or reports it
@@ -520,7 +520,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
     ) -> Any:
         """Return the value of a CRDT, or None if it does not exist. Typed handles call this."""
         view = (await self._read(key, options, crdt=True, among=among)).view
-        if view.version is not None and view.type != kind and view.exists:
+        if view.exists and view.type != kind:
             raise WrongType(f"{self._core.what(key)} is a {view.type}, not a {kind}")
         return self._shown(key, view.value, None)
 
@@ -729,7 +729,9 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 fingerprint = self._plane.group.once.fingerprint(scope, asked.request_id, arguments)
                 asked = asked._replace(intent=arguments, fingerprint=fingerprint)
             try:
-                return await write(asked)
+                if asked.retry is None:
+                    return await write(asked)
+                return await self._writes.requests.request(asked, write)
             except NoQuorum as error:
                 add_advice(error)
                 raise

@@ -113,7 +113,7 @@ class HostStores:
     ) -> StoreDef:
         what = f"store {check_store_name(name)!r}"
         name = self.plane.catalog.storage_name(name)
-        known = self.plane.catalog.agreed.get(name) or self.plane.catalog.peek(name)
+        known = self.plane.catalog.find(name)
         if replicas is None:
             replicas = 3 if known is None else known.replicas
         if resolver is None:
@@ -206,7 +206,7 @@ class HostStores:
                 except Unavailable as error:
                     plane.check()
                     plane.group.error_log.ended(what, error)
-                    await plane.notification.wait(plane.clock.monotonic() + PROVISIONAL_AFTER_S / 4)
+                    await plane.notification.wait(plane.after(PROVISIONAL_AFTER_S / 4))
         except ConfigError as error:
             self._refused[name] = error
             plane.context.on_problem(str(error))
@@ -228,7 +228,7 @@ class HostStores:
             return self._is_agreed(name) or name in self._refused or parts.core.is_deleted
 
         if not settled() and not plane.context.cut_off():
-            now = plane.clock.monotonic()
+            now = plane.now()
             await plane.notification.until(settled, min(until, now + PROVISIONAL_AFTER_S))
             # A group that is only slow is worth waiting for: without a ring, no owner is known.
             await plane.notification.until(
@@ -326,7 +326,7 @@ class HostStores:
         if method in (rpc.FETCH, rpc.VERSION) and not parts.core.is_home(key):
             raise NotCommitted(f"host {self.plane.host_id!r} does not own key {key!r}")
         if method == rpc.VERSION:
-            return list(version_of(self.plane.replica.read(parts.core.name, key)))
+            return list(version_of(parts.core.state(key)))
         if method == rpc.FETCH:
             flat, strong, stamp, wait_ms = args[2:]
             past = past_of(flat, strong, stamp)
@@ -334,7 +334,7 @@ class HostStores:
             parts.writes.refuse_missing(key, past)
             if not parts.core.is_home(key):
                 raise NotCommitted(f"key {key!r} has moved away from {self.plane.host_id!r}")
-            if not await parts.reads.synced(key, self.plane.clock.monotonic() + ASK_S):
+            if not await parts.reads.synced(key, self.plane.after(ASK_S)):
                 raise NotCommitted(
                     f"host {self.plane.host_id!r} has not written {key!r} to disk yet"
                 )
@@ -352,19 +352,15 @@ class HostStores:
         plane = self.plane
         if plane.lacks_keys():
             raise NotCommitted(str(plane.refill_error()))  # so that the peer tries another owner
-        if plane.placement is None:
-            wait_until = plane.clock.monotonic() + PROVISIONAL_AFTER_S
-            if not await plane.notification.until(lambda: plane.placement is not None, wait_until):
-                plane.check()
-                raise NotCommitted(f"host {plane.host_id!r} does not know yet who owns which keys")
+        if not await plane.wait_for_ring(plane.after(PROVISIONAL_AFTER_S)):
+            plane.check()
+            raise NotCommitted(f"host {plane.host_id!r} does not know yet who owns which keys")
 
     async def _await_definition(self, name: str) -> None:
         """Wait briefly for a new store's definition, which the requester may have applied first."""
         plane = self.plane
-        until = plane.clock.monotonic() + DEFINITION_WAIT_S
-        while name not in plane.catalog.agreed and plane.catalog.peek(name) is None:
-            if not plane.left(until):
-                return
+        until = plane.after(DEFINITION_WAIT_S)
+        while plane.catalog.find(name) is None and plane.left(until):
             await plane.notification.wait(until)
             plane.check()
 
@@ -372,7 +368,7 @@ class HostStores:
         parts, catalog = self._parts.get(check_store_name(name)), self.plane.catalog
         if parts is not None and name in catalog.agreed:
             return parts
-        definition = catalog.agreed.get(name) or catalog.peek(name)
+        definition = catalog.find(name)
         if definition is None:
             raise NotCommitted(f"host {self.plane.host_id!r} does not know store {name!r} yet")
         if name not in catalog.agreed:
@@ -381,7 +377,7 @@ class HostStores:
 
     def _until(self, wait_ms: Any) -> float:
         """Return the monotonic time at which the requesting host stops waiting."""
-        return self.plane.clock.monotonic() + min(max(int(wait_ms), 0), 60_000) / 1000
+        return self.plane.after(min(max(int(wait_ms), 0), 60_000) / 1000)
 
     async def _read(self, parts: StoreComponents, key: str, args: list[Any]) -> Any:
         level, flat, strong, stamp, wait_ms, *among = args

@@ -78,7 +78,7 @@ class StrongReads:
 
     async def _record(self, key: str, until: float) -> StrongRecord:
         plane = self._plane
-        started = plane.clock.monotonic()
+        started = plane.now()
         record = await plane.strong.read(self._core.name, key, plane.left(until))
         plane.strong_fresh_at = max(plane.strong_fresh_at, started)
         return record

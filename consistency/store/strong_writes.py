@@ -189,7 +189,7 @@ class StrongWrites:
 
     def _floor(self, key: str, wanted: UpdateRequest, view: View | None) -> int:
         """A strong write is later than all that this host and the session have seen of the key."""
-        state = self._plane.replica.read(self._core.name, key)
+        state = self._core.state(key)
         forwarded = self._plane.forwarded.last(self._core.name, key).version
         return max(wanted.after.stamp, *(seen.stamp for seen in (state, view, forwarded) if seen))
 

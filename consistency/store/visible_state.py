@@ -8,6 +8,7 @@ older than it. Remaining concurrent values are merged by the store's function or
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Any, NamedTuple
 
 from quorate.consistency.crdt.sets import Elements
@@ -53,17 +54,8 @@ class View(NamedTuple):
     """The highest stamp that the read observed."""
 
     def to_plain(self) -> list[Any]:
-        version = None if self.version is None else list(self.version)
-        return [
-            self.type,
-            self.exists,
-            self.value,
-            version,
-            list(self.siblings),
-            self.conflict,
-            flat(self.saw),
-            self.stamp,
-        ]
+        version = self.version and list(self.version)
+        return [*self[:3], version, list(self.siblings), self.conflict, flat(self.saw), self.stamp]
 
     @classmethod
     def from_plain(cls, plain: Any) -> View:
@@ -172,10 +164,10 @@ def _concurrent_view(newest_first: list[RegisterEntry], saw: Vector, merge: Merg
     living = [entry for entry in newest_first if entry.value is not None]
     top = living[0] if living else newest_first[0]
     version = Version(top.actor, top.seq, top.stamp)
-    values = tuple(entry.value for entry in living if entry.value is not None)
     by_content: dict[bytes, bytes] = {}
-    for data in values:
-        by_content.setdefault(codec.without_details(data), data)
+    for entry in living:
+        assert entry.value is not None
+        by_content.setdefault(codec.without_details(entry.value), entry.value)
     distinct = tuple(by_content.values())
     stamp = newest_first[0].stamp
     value = top.value
@@ -207,7 +199,7 @@ def seen_of(entries: list[RegisterEntry]) -> Vector:
     return saw
 
 
-def siblings_error(what: str, view: View, siblings_max: int) -> Siblings | TooManySiblings:
+def siblings_error(what: str, view: View, siblings_max: float = inf) -> Siblings | TooManySiblings:
     """Build the error for a key with unresolved concurrent values."""
     if len(view.siblings) > siblings_max:
         return TooManySiblings(

@@ -33,6 +33,7 @@ from quorate.consistency.store.request_ids import FirstResult, RequestIds, made_
 from quorate.consistency.store.rpc import StoreRpc, unpacked
 from quorate.consistency.store.strong_writes import StrongWrites
 from quorate.consistency.store.tokens import Past
+from quorate.consistency.store.visible_state import siblings_error
 from quorate.consistency.strong_plane import StrongWrite, raise_refusal, thing_of
 from quorate.core.coordination.read_modify_write import modified
 from quorate.core.errors import (
@@ -40,7 +41,6 @@ from quorate.core.errors import (
     NoQuorum,
     NotLeader,
     Partitioned,
-    Siblings,
     StaleReplica,
     Timeout,
     UsageError,
@@ -52,7 +52,6 @@ from quorate.core.group.submitter import Applied
 from quorate.core.machine.request_ids import is_repeat
 from quorate.core.machine.results import FAILED
 from quorate.core.overload_errors import OverloadTimeout
-from quorate.core.values import codec
 
 # --------------------------------------------------------------------------------------------------
 # Delays the first updates after a restart briefly, so that the host can keep its actor.
@@ -76,7 +75,7 @@ async def wait_for_actor(plane: StoreContext, until: float) -> None:
     """
     actor_selector = plane.replica.actor_selector
     if actor_selector.pending:
-        share_ends = plane.clock.monotonic() + plane.left(until) * WAIT_SHARE_RATIO
+        share_ends = plane.after(plane.left(until) * WAIT_SHARE_RATIO)
         await plane.notification.until(
             lambda: not actor_selector.pending, min(actor_selector.wait_until, share_ends)
         )
@@ -104,7 +103,6 @@ class DirectWrites:
         self._group = plane.group
         self._replica = plane.replica
         self._writer = plane.replica.writer
-        self._monotonic = plane.clock.monotonic
         self._holders: tuple[int, tuple[str, ...]] = 0, ()
         """A log index, and the hosts known to have it. The writes of one entry share them."""
 
@@ -163,7 +161,7 @@ class DirectWrites:
     async def _durable(self, seq: int, stamp: int, level: UpdateLevel, seconds: float) -> Receipt:
         """Wait until the update is on this host's disk, and return its receipt."""
         plane, actor = self._plane, self._writer.actor
-        await plane.durable.wait(seq, self._monotonic() + seconds)
+        await plane.durable.wait(seq, plane.now() + seconds)
         version = new_version((actor, seq, stamp))
         return new_receipt(
             (level, level, version, None, None, plane.me, True, plane.epoch, plane.keyring)
@@ -200,14 +198,14 @@ class Writes:
 
     def __init__(self, core: Keyspace, forward: StoreRpc, requests: RequestIds) -> None:
         self._core = core
-        self._requests = requests
+        self.requests = requests
         self._forward = forward
         self._plane = core.plane
         self._group = StrongWrites(core, forward)
 
     def made_locally(self, key: str, request_id: str) -> bool:
         """Return whether this host knows a session, eventual or CRDT update with this ID."""
-        return bool(request_id) and self._requests.known(self._core, key, request_id)
+        return bool(request_id) and self.requests.known(self._core, key, request_id)
 
     def _refuse_strong_id(self, key: str, wanted: UpdateRequest) -> None:
         """Raises `UsageError` if a strong write of the key was made under the request ID."""
@@ -223,8 +221,6 @@ class Writes:
 
     async def put(self, key: str, value: bytes | None, wanted: UpdateRequest) -> Receipt:
         """Write an encoded value; None deletes."""
-        if wanted.retry is not None:
-            return await self._requests.request(wanted, partial(self.put, key, value))
         locally = partial(self.local, key, self._putting(key, value), ["put", value])
         if wanted.level == "strong":
             return await self._strong(key, wanted, partial(self._group.put, key, value), locally)
@@ -245,10 +241,6 @@ class Writes:
         self, key: str, function: Function, default: Any, wanted: UpdateRequest
     ) -> Receipt:
         """Read, apply `function` and write: atomically on this host, or cluster-wide if strong."""
-        if wanted.retry is not None:
-            return await self._requests.request(
-                wanted, partial(self.update, key, function, default)
-            )
         locally = partial(self._update_locally, key, function, default)
         if wanted.level == "strong":
             change = partial(modified, function, default, None, self._core.what(key))
@@ -276,17 +268,14 @@ class Writes:
                 past = past._replace(vector=joined(dict(past.vector), {actor: seq}))
             await self._forward.fetch(core, key, wanted.until, past)
             if wanted.request_id:
-                await self._requests.fetch(core, key, wanted, self._forward)
+                await self.requests.fetch(core, key, wanted, self._forward)
             await self.caught_up(key, wanted.after, wanted.until)
-        if wanted.request_id and await self._requests.find(core, key, wanted) is not None:
+        if wanted.request_id and await self.requests.find(core, key, wanted) is not None:
             return await self.make_here(key, made_before, wanted)
         self.refuse_missing(key, wanted.after)
         view = core.view(key)
         if view.conflict:
-            raise Siblings(
-                f"{core.what(key)}: {view.conflict}; read them with siblings() and put one value",
-                [codec.show_value(value, core.what(key)) for value in view.siblings],
-            )
+            raise siblings_error(core.what(key), view)
         value = modified(function, default, None, core.what(key), view.value)
         return await self.make_here(key, self._putting(key, value), wanted)
 
@@ -306,12 +295,12 @@ class Writes:
         await core.refuse_cut_off(wanted.on_partition, key, wanted.until)
         degraded = wanted.on_partition == "degraded"
         if wanted.request_id and may_be_weak_elsewhere(core, key):
-            await self._requests.fetch(core, key, wanted, self._forward)
+            await self.requests.fetch(core, key, wanted, self._forward)
         if self.made_locally(key, wanted.request_id):
             return await self.make_here(key, made_before, wanted)
         try:
             await core.refuse_without_majority(key, wanted.until)
-            share = plane.clock.monotonic() + plane.left(wanted.until) * STRONG_SHARE_RATIO
+            share = plane.after(plane.left(wanted.until) * STRONG_SHARE_RATIO)
             write = await attempt(
                 wanted._replace(until=share, has_timeout=True) if degraded else wanted
             )
@@ -341,8 +330,6 @@ class Writes:
         self, key: str, value: bytes | None, version: int, wanted: UpdateRequest
     ) -> Receipt:
         """Write strongly if the key has this version (0: does not exist). Raises `Refused`."""
-        if wanted.retry is not None:
-            return await self._requests.request(wanted, partial(self.cas, key, value, version))
         core = self._core
         core.refuse_crdt(key, "cas")
         await core.refuse_cut_off(wanted.on_partition, key, wanted.until)
@@ -361,8 +348,6 @@ class Writes:
         self, key: str, kind: str, op: str, args: list[Any], wanted: UpdateRequest
     ) -> Receipt:
         """Apply one operation of a CRDT."""
-        if wanted.retry is not None:
-            return await self._requests.request(wanted, partial(self.operate, key, kind, op, args))
         core = self._core
         core.refuse_strong(key, kind)
 
@@ -401,8 +386,7 @@ class Writes:
         await core.refuse_cut_off(wanted.on_partition, key, wanted.until)
         if not core.is_home(key):
             refuse_weak_write(self._plane.group, core.name)
-            receipt = await self._forward.write(core, key, call, wanted)
-            if receipt is not None:
+            if (receipt := await self._forward.write(core, key, call, wanted)) is not None:
                 return receipt
             if self._plane.lacks_keys():  # it may have lost the request ID, or a set's elements
                 raise self._plane.refill_error()
@@ -425,11 +409,11 @@ class Writes:
         if core.whole:
             return
         core.refuse_orphaned(key)
-        shard = plane.replica.partition_of(core.name, key), core.definition.replicas
         if core.may_miss(key, past):
+            hosts = ", ".join(sorted(plane.unheard(*core.shard(key))))
             raise StaleReplica(
                 f"{core.what(key)}: its value may exist only on hosts that are unreachable "
-                f"({', '.join(sorted(plane.unheard(*shard)))}). Start them, or remove them from "
+                f"({hosts}). Start them, or remove them from "
                 "the cluster if they are lost; nothing was written"
             )
 
@@ -440,9 +424,7 @@ class Writes:
             await plane.wait_for_disk(until)
         if plane.replica.actor_selector.pending:
             await wait_for_actor(plane, until)
-        if not core.covers(past) and not await plane.notification.until(
-            lambda: core.covers(past), until
-        ):
+        if not core.covers(past) and not await core.wait_to_cover(past, until):
             plane.check()
             raise StaleReplica(
                 f"{core.what(key)}: host {plane.host_id!r} did not receive this session's earlier "
@@ -461,29 +443,29 @@ class Writes:
         if past.strong:
             deps[GROUP] = past.strong
         request_id = wanted.request_id
-        done = await self._requests.find(self._core, key, wanted) if request_id else None
-        again = done is not None
-        if done is not None and not is_repeat(done.fingerprint, wanted.fingerprint):
-            raise reuse_error(self._core.what(key), request_id)
-        if done is None:
+        done = await self.requests.find(self._core, key, wanted) if request_id else None
+        if again := done is not None:
+            if not is_repeat(done.fingerprint, wanted.fingerprint):
+                raise reuse_error(self._core.what(key), request_id)
+        else:
             if wanted.wait_for > 1:
                 await self._admit_replication(key, wanted)
             self._core.refuse_deleted()
             refuse_weak_write(plane.group, self._core.name)
             if request_id:
-                self._requests.admit(self._core, key, request_id)
+                self.requests.admit(self._core, key, request_id)
             is_change = not is_delete or self._core.view(key).exists
             update = make(deps or None, past.stamp)
             done = FirstResult(
                 Version(own, update.seq, update.stamp), is_change, wanted.fingerprint
             )
             if request_id:
-                self._requests.keep(self._core, key, request_id, done)
+                self.requests.keep(self._core, key, request_id, done)
         version, replicas = done.version, plane.me
         if not wanted.durable:
             await plane.breathe()
         elif again:
-            replicas = await self._requests.heard(self._core, key, version, wanted)
+            replicas = await self.requests.heard(self._core, key, version, wanted)
         elif wanted.wait_for == 1:
             await plane.durable.wait(version.seq, wanted.until)
         else:
@@ -493,7 +475,9 @@ class Writes:
 
     async def _admit_replication(self, key: str, wanted: UpdateRequest) -> None:
         """Raise `Overloaded` if enough owners would not have an update by its deadline."""
-        plane, replica, now = self._plane, self._plane.replica, self._plane.clock.monotonic()
+        plane = self._plane
+        replica = plane.replica
+        now = plane.now()
         owners = self._core.homes(key)
         peers = [p for p in replica.outgoing.peers.values() if p.greeted and p.host in owners]
         waits_s = sorted(
@@ -501,7 +485,7 @@ class Writes:
         )
         wait_s = max(waits_s[: wanted.wait_for - 1], default=0.0)
         if refusal := plane.backlog.check(self._core.name, wait_s, wanted.until, now):
-            await fail_soon(plane.group.own_loop.create_future(), refusal)
+            await fail_soon(plane.future(), refusal)
 
 
 def _is_delete(call: list[Any]) -> bool:

@@ -115,7 +115,7 @@ def test_a_merge_function_for_other_values_is_checked_on_samples() -> None:
 
 
 def test_at_work_it_is_looked_at_again() -> None:
-    good = Merger(semantic_merge, check_every_calls=1)
+    good = Merger(semantic_merge)
     encoded = [codec.encode_value(value) for value in (1, 5, 3)]
     assert codec.decode_value(good(encoded)) == 5
 
@@ -127,7 +127,7 @@ def test_at_work_it_is_looked_at_again() -> None:
         (lambda values: values[0], "not commutative"),
         (lambda values: object(), "raised UsageError"),
     ):
-        bad = Merger(merge, check_every_calls=1)
+        bad = Merger(merge)
         with pytest.raises(MergeFailed, match=text):
             bad(encoded)
         assert bad.statistics()["merges_failed_total"] == 1
