@@ -119,8 +119,3 @@ def _batch_of(parts: list[Any]) -> Batch:
 def updates_of(body: bytes) -> list[Update]:
     """Return the updates of a batch that this host has encoded itself."""
     return codec.loads(body, depth_max=40)[4]
-
-
-def restricted(batch: Batch, prev: int, updates: list[Update]) -> bytes:
-    """Encode a subset of a batch for a peer that has everything up to `prev`."""
-    return encode_batch(Batch(batch.actor, prev, batch.upto, batch.stamp_max, updates))

@@ -32,8 +32,8 @@ class ClockAgreement:
 
     def check(self) -> None:
         """Raise `ClockAhead` if most peers reject this host's stamps."""
-        if self.replica.writer.clock_error is not None:
-            raise self.replica.writer.clock_error
+        if error := self.replica.writer.clock_error:
+            raise error
 
     # --- the peers' clocks ------------------------------------------------------------------------
 

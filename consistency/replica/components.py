@@ -31,7 +31,7 @@ from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.outgoing import NOTICE_WAIT_S, UpdateSender, message
 from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.replica.quarantine import Quarantine
-from quorate.consistency.replica.recovery import Recovery
+from quorate.consistency.replica.recovery import recover
 from quorate.consistency.replica.redo_log import PLACE_BITS, RedoLog
 from quorate.consistency.replica.repair_merge import ExchangeStates
 from quorate.consistency.replica.states import Vector
@@ -157,8 +157,7 @@ class ReplicaComponents:
 
     def _recover(self) -> None:
         """Restore the replica from disk. Raises `CorruptStorage`."""
-        recovery = Recovery(self, join=self.exchange.replay)
-        mark, head, logged = recovery.run(self.host_id)
+        mark, head, logged = recover(self, self.host_id, self.exchange.replay)
         self.actor_selector.begin(head, logged)
         self.flusher.flushed_group = mark.group
         if mark.ring is not None:
@@ -322,10 +321,8 @@ class ReplicaComponents:
         mark.actors = self.progress.actors
 
     def _on_flushed(self, group: int) -> None:
-        hosts = self.key_owners.others() if self.key_owners.placement is not None else None
-        acked = 0 if hosts is None else self.outgoing.acked_position(hosts)
-        forced = self.log.trim(group, acked)
-        if forced is not None:
+        acked = 0 if self.ring is None else self.outgoing.acked_position(self.key_owners.others())
+        if self.log.trim(group, acked):
             self.hooks.on_problem(
                 "updates were dropped from the log before every owner had them; a host has been "
                 "unreachable for too long and will be repaired by anti-entropy"

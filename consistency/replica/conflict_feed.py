@@ -50,13 +50,12 @@ class ConflictFeed:
         return True
 
     def _bounds_of(self, held: StoreStates) -> tuple[int, int]:
-        found = self._bounds.get(held.number)
-        if found is None:
-            low, high = held.prefix + ROW, held.prefix + KNOWN
-            first = self._disk.scan(CONFLICTS, low, high, limit=1)
-            last = self._disk.scan(CONFLICTS, low, high, reverse=True, limit=1)
-            found = (_serial(first[0][0]), _serial(last[0][0])) if first else (1, 0)
-        return found
+        if held.number in self._bounds:
+            return self._bounds[held.number]
+        span = CONFLICTS, held.prefix + ROW, held.prefix + KNOWN
+        first = self._disk.scan(*span, limit=1)
+        last = self._disk.scan(*span, reverse=True, limit=1)
+        return (_serial(first[0][0]), _serial(last[0][0])) if first else (1, 0)
 
     def _drop(self, held: StoreStates, serial: int) -> None:
         row_key = held.prefix + ROW + serial.to_bytes(8, "big")
@@ -100,8 +99,8 @@ def _body(conflict: Conflict) -> bytes:
             conflict.key,
             conflict.resolver,
             conflict.at_ms,
-            None if conflict.winner is None else _row(conflict.winner),
-            [_row(loser) for loser in conflict.losers[:LOSERS_MAX]],
+            conflict.winner and _row(conflict.winner),
+            list(map(_row, conflict.losers[:LOSERS_MAX])),
             conflict.reason,
         ]
     )

@@ -39,24 +39,15 @@ class FlushCheckpoint:
     """The last ring that this host used."""
 
     def encode(self) -> bytes:
-        return codec.dumps(
-            [
-                self.group,
-                self.head,
-                self.applied,
-                self.collected,
-                self.actors,
-                None if self.ring is None else self.ring.to_plain(),
-            ]
-        )
+        ring = self.ring and self.ring.to_plain()
+        return codec.dumps([self.group, self.head, self.applied, self.collected, self.actors, ring])
 
     @classmethod
     def decode(cls, body: bytes | None) -> FlushCheckpoint:
         if body is None:  # nothing was flushed yet
             return cls(0, 0, {}, {}, {})
         group, head, applied, collected, actors, ring = codec.loads(body)
-        known = Ring.from_plain(ring) if ring else None
-        return cls(group, head, applied, collected, actors, known)
+        return cls(group, head, applied, collected, actors, Ring.from_plain(ring) if ring else None)
 
 
 @dataclass(eq=False, repr=False)
@@ -102,14 +93,12 @@ class Flusher:
 
     def flush(self, done: Done | None) -> None:
         """Write all synced updates to the states on disk, then call `done(error or None)`."""
+        if done is not None:
+            (self._waiting if self._running else self._callbacks).append(done)
         if self._running:
             self._again = True
-            if done is not None:
-                self._waiting.append(done)
             return
         self._running = True
-        if done is not None:
-            self._callbacks.append(done)
         self._timer.cancel()
         self._timer = NO_TIMER
         mark = self.snapshot()
@@ -202,18 +191,20 @@ class Flusher:
     def _take_snapshot(self, done: Done) -> None:
         disk = self.key_states.disk
         if disk.flushing:
-            disk.flush(lambda error: self._take_snapshot(done) if error is None else done(error))
-            return
+            disk.flush(lambda error: done(error) if error else self._take_snapshot(done))
+        else:
+            self._write_all()
+            disk.flush(done)
+
+    def _write_all(self) -> FlushCheckpoint:
         mark = self.snapshot()
         self.key_states.settle_all()
         self.write(mark)
-        disk.flush(done)
+        return mark
 
     def blocking(self) -> None:
         """Flush synchronously at shutdown. Raises `StorageFull` or `StorageFailed`."""
-        mark = self.snapshot()
-        self.key_states.settle_all()
-        self.write(mark)
+        mark = self._write_all()
         self.key_states.disk.flush_blocking()
         self.flushed_group = mark.group
 

@@ -11,8 +11,9 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from quorate.consistency.replica.batches import Batch
 from quorate.consistency.replica.hooks import ReplicaHooks
 from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.key_states import META
@@ -63,8 +64,7 @@ class Identity:
         self._waiting: list[tuple[int, Callable[[], None]]] = []
         body, marked = log.meta(IDENTITY), log.meta(MARK)
         if body is not None:
-            row: list[Any] = codec.loads(body)
-            self.actor, self.retired, self.volatile = row
+            self.actor, self.retired, self.volatile = codec.loads(body)
         is_copy = restored or (bool(mark) and marked not in (None, mark.encode()))
         self.is_new = body is None or self.volatile or is_copy
         """Whether the actor was drawn at this start, so that no host can have updates of it."""
@@ -271,7 +271,7 @@ class ActorSelector:
         if head > logged:
             # A crash left key states ahead of the log. No later batch of this actor will span
             # their numbers, and a session that reads them would wait for ever.
-            self.writer.log_empty_batch(actor, logged, head)
+            self.writer.log_batch(Batch(actor, logged, head, 0, []))
             self.progress.saw(actor, head, self.log.group)
         self._take_writers_actor()
         self.hooks.on_fresh()

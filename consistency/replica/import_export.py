@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from quorate.consistency.replica.conflict_feed import KNOWN, ROW, ConflictFeed, conflict_of
+from quorate.consistency.replica.conflict_feed import ROW, ConflictFeed, conflict_of
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.flusher import MARK, FlushCheckpoint
 from quorate.consistency.replica.key_states import (
@@ -29,7 +29,7 @@ from quorate.consistency.replica.states import (
     Vector,
     state_of,
 )
-from quorate.consistency.ring.placement import PARTITIONS, Ring
+from quorate.consistency.ring.placement import Ring
 from quorate.core.errors import CorruptStorage
 from quorate.core.storage.chunked_scan import piece
 from quorate.core.storage.engine import Engine
@@ -58,11 +58,7 @@ class CopiedStates:
 
     def states(self, store: str, partition: int, start: bytes = b"") -> Piece:
         """Read `[key, encoded state]` rows of one partition, in order, from `start`."""
-        number = self.stores.get(store)
-        if number is None:
-            return [], None
-        first = number.to_bytes(2, "big") + bytes((partition,))
-        rows, after = piece(self._engine, KEYS, start or first, prefix_end(first))
+        rows, after = self._piece(KEYS, store, bytes((partition,)), start)
         return [[key[4:].decode(), value[_DIGEST_BYTES:]] for key, value in rows], after
 
     def partitions(self, store: str) -> bytes:
@@ -76,12 +72,15 @@ class CopiedStates:
 
     def conflicts(self, store: str, start: bytes = b"") -> Piece:
         """Read the encoded conflicts of a store, oldest first, from `start`."""
-        number = self.stores.get(store)
-        if number is None:
-            return [], None
-        first = number.to_bytes(2, "big") + ROW
-        rows, after = piece(self._engine, CONFLICTS, start or first, first[:2] + KNOWN)
+        rows, after = self._piece(CONFLICTS, store, ROW, start)
         return [body for _, body in rows], after
+
+    def _piece(self, table: str, store: str, section: bytes, start: bytes) -> Piece:
+        """Return some of the rows whose keys begin with the store's number and `section`."""
+        if store not in self.stores:
+            return [], None
+        first = self.stores[store].to_bytes(2) + section
+        return piece(self._engine, table, start or first, prefix_end(first))
 
 
 def carried_state(body: bytes) -> KeyState:
@@ -93,9 +92,9 @@ def carried_conflict(store: str, body: bytes) -> Conflict:
     """Decode a conflict. Raises `Malformed`."""
     try:
         return conflict_of(store, codec.loads(body, depth_max=STATE_DEPTH_MAX))
+    except codec.Malformed:
+        raise
     except (TypeError, ValueError) as error:
-        if isinstance(error, codec.Malformed):
-            raise
         raise codec.Malformed(f"a conflict cannot be read: {error}") from error
 
 
@@ -124,7 +123,7 @@ class NewStates:
         self._key_states = KeyStates(disk, StateCache(0, 0))
         self._feed = ConflictFeed(disk, 1 << 40)
         self._wanted = wanted
-        self._owned: frozenset[int] = frozenset(range(PARTITIONS))
+        self._owned = frozenset[int]()
         self._store: StoreStates | None = None
 
     def begin(self, store: str, replicas: int) -> None:

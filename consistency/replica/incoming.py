@@ -76,7 +76,7 @@ class UpdateReceiver:
             "parts": self._on_parts,
             "need": self._on_need,
             "gap": self._on_gap,
-            "ahead": self._on_ahead,
+            "ahead": lambda peer, parts: self.clocks.on_ahead(peer, parts["w"]),
             "who": lambda peer, _: self.announcements.greet(peer),
             "probe": self._on_probe,
             "heads": self._on_heads,
@@ -87,7 +87,7 @@ class UpdateReceiver:
 
     def on_message(self, peer: str, parts: dict[str, Any]) -> None:
         """Dispatch a message. Raises `UsageError` for a malformed part, which changes nothing."""
-        handler = self._handlers.get(cast(str, parts.get("k")))
+        handler = self._handlers.get(parts.get("k", ""))
         try:
             if handler is None:
                 raise Malformed(f"unknown store message type {parts.get('k')!r}")
@@ -105,14 +105,14 @@ class UpdateReceiver:
         held = vector_from(parts["p"])
         highest = joined(joined(vector, held), vector_from(parts["s"]))
         members = [str(member) for member in parts["m"]]
-        actors = self.replica.progress.actors
+        progress = self.replica.progress
+        actors = progress.actors
         for actor in heads:
             if actors.setdefault(actor, peer) != peer:
                 raise Malformed(f"host {peer!r} claims to be actor {actor} of {actors[actor]!r}")
         self.clocks.on_times(peer, parts["w"])
         self.actor_selector.on_hello(peer, highest, members)
         self.announcements.on_stores(peer, parts["u"], is_hello=True)
-        progress = self.replica.progress
         progress.newest_epoch = max(progress.newest_epoch, int(parts["e"]))
         own = {actor: vector.get(actor, 0) for actor in self.replica.identity.own}
         self.replica.outgoing.on_hello(peer, own, held)
@@ -172,18 +172,17 @@ class UpdateReceiver:
         """Merge and log one batch. Return False if it and the following batches are rejected."""
         actor = batch.actor
         progress = self.replica.progress
+        assembler = self.replica.assembler
         if progress.actors.get(actor) != peer:
             self._counts["unknown"] += 1
             # A push can overtake its actor's `hello`.
             self.replica.send(peer, message("who"), False)
             return False
         seen = progress.seen.get(actor, 0)
-        came = self.replica.assembler.upto(actor, seen)
+        came = assembler.upto(actor, seen)
         if not again and batch.prev > came:
             self._counts["gaps"] += 1
-            self.replica.send(
-                peer, message("need", a=actor, s=seen, p=self.replica.assembler.vector()), False
-            )
+            self.replica.send(peer, message("need", a=actor, s=seen, p=assembler.vector()), False)
             return False
         if not again and batch.upto <= came:
             self._counts["duplicates"] += 1
@@ -198,11 +197,11 @@ class UpdateReceiver:
         if again:
             progress.saw_ahead({actor: batch.upto})
             self._join(body, batch, 0)
-        elif self.replica.assembler.keep(batch, body):
-            self.replica.send(peer, message("parts", v=self.replica.assembler.vector()), False)
+        elif assembler.keep(batch, body):
+            self.replica.send(peer, message("parts", v=assembler.vector()), False)
             return True
         else:
-            for part in self.replica.assembler.take(actor):
+            for part in assembler.take(actor):
                 self._join(part, cast(batches.Batch, batches.decode_record(part)), seen)
             self._join(body, batch, seen)
             progress.saw(actor, batch.upto, group)
@@ -225,14 +224,10 @@ class UpdateReceiver:
         """Acknowledge the batches whose commit groups are now synced."""
         synced = self.replica.log.synced
         ready: dict[str, Vector] = {}
-        rest: list[tuple[int, str, int, int]] = []
-        for row in self._acks:
-            group, peer, actor, upto = row
+        for group, peer, actor, upto in self._acks:
             if group <= synced:
                 ready.setdefault(peer, {})[actor] = upto
-            else:
-                rest.append(row)
-        self._acks = rest
+        self._acks = [ack for ack in self._acks if ack[0] > synced]
         for peer, vector in ready.items():
             self.replica.send(peer, message("ack", v=vector), False)
 
@@ -256,13 +251,12 @@ class UpdateReceiver:
 
     def _on_know(self, peer: str, parts: dict[str, Any]) -> None:
         vector, heads = vector_from(parts["v"]), vector_from(parts["h"])
-        if type(parts["e"]) is not int:
-            raise Malformed("an epoch must be a number")
+        epoch = _checked_epoch(parts["e"])
         self.clocks.on_times(peer, parts["w"])
         self.announcements.on_stores(peer, parts["u"], is_hello=False)
-        report = Report(parts["e"], vector, heads, strong_index=int(parts["g"]))
-        self.replica.progress.on_report(peer, report)
-        self.replica.progress.newest_epoch = max(self.replica.progress.newest_epoch, parts["e"])
+        progress = self.replica.progress
+        progress.on_report(peer, Report(epoch, vector, heads, strong_index=int(parts["g"])))
+        progress.newest_epoch = max(progress.newest_epoch, epoch)
         self._acked(peer, vector)
 
     def _on_need(self, peer: str, parts: dict[str, Any]) -> None:
@@ -286,9 +280,6 @@ class UpdateReceiver:
         if applied < parts["h"]:
             self.replica.hooks.on_gap(peer)
 
-    def _on_ahead(self, peer: str, parts: dict[str, Any]) -> None:
-        self.clocks.on_ahead(peer, parts["w"])
-
     def _on_probe(self, peer: str, parts: dict[str, Any]) -> None:
         orphans = self.replica.progress.orphans(self.replica.identity.own)
         known_heads = orphans | self.announcements.heads()
@@ -301,9 +292,13 @@ class UpdateReceiver:
         self.replica.hooks.on_fresh()
 
     def _on_rescan(self, peer: str, parts: dict[str, Any]) -> None:
-        if type(parts["epoch"]) is not int:
-            raise Malformed("an epoch must be a number")
-        self.rescans.ask(peer, parts["epoch"])
+        self.rescans.ask(peer, _checked_epoch(parts["epoch"]))
 
     def statistics(self) -> dict[str, int]:
         return dict(self._counts)
+
+
+def _checked_epoch(epoch: object) -> int:
+    if type(epoch) is not int:
+        raise Malformed("an epoch must be a number")
+    return epoch

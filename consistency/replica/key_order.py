@@ -99,9 +99,8 @@ class KeyOrder:
         rows = held.disk.scan(KEYS, self._at, held.end(), limit=keys_max)
         for row_key, _ in rows:
             self._names.add(row_key[4:].decode())
-        if len(rows) < keys_max:
-            self._complete = True
-        else:
+        self._complete = len(rows) < keys_max
+        if not self._complete:
             self._at = rows[-1][0] + b"\0"
         return self._complete
 
@@ -118,8 +117,6 @@ class KeyOrder:
         low = max(start, start[:4] + after.encode() + b"\0") if after else start
         rows = self._held.disk.scan(KEYS, low, start + b"\xff", limit=limit)
         found = [row_key[4:].decode() for row_key, _ in rows]
-        fresh = self._fresh.get(prefix.partition("/")[0])
-        if not fresh:
-            return found
+        fresh = self._fresh.get(prefix.partition("/")[0], ())
         also = {key for key in fresh if key > after and key.startswith(prefix)}
         return heapq.nsmallest(limit, also.union(found)) if also else found

@@ -21,7 +21,7 @@ class KeyOwners:
 
     @property
     def ring(self) -> Ring | None:
-        return None if self.placement is None else self.placement.ring
+        return self.placement and self.placement.ring
 
     @property
     def epoch(self) -> int:

@@ -16,7 +16,6 @@ from collections.abc import Container, Iterator
 from contextlib import suppress
 from itertools import islice
 from math import inf
-from typing import cast
 
 from quorate.consistency.merkle.ports import BucketRows
 from quorate.consistency.merkle.tree import BucketTree, key_digest
@@ -153,8 +152,7 @@ class StoreStates:
         if found is None:
             if len(self.points) >= POINTS_MAX:
                 self.points.clear()
-            found = point(self.definition.name, check_key(key).encode())
-            self.points[key] = found
+            found = self.points[key] = point(self.definition.name, check_key(key).encode())
         return found
 
     def row_key(self, key: str) -> bytes:
@@ -335,11 +333,12 @@ class KeyStates:
         self.cache = cache
         self.stores: dict[str, StoreStates] = {}
         for key, value in disk.scan(META, b"store/", b"store0"):
-            name = key[6:].decode()
-            number = cast(int, codec.loads(value))
-            self.stores[name] = StoreStates(
-                number, StoreDef(name, "siblings"), disk, cache
-            )  # keep siblings until the store's definition is known
+            self._open(key[6:].decode(), codec.loads(value))
+
+    def _open(self, name: str, number: int) -> StoreStates:
+        definition = StoreDef(name, "siblings")  # keeps siblings until the definition is known
+        held = self.stores[name] = StoreStates(number, definition, self.disk, self.cache)
+        return held
 
     def store(self, name: str) -> StoreStates:
         """Return the states of a store, creating the store if it is new."""
@@ -350,9 +349,7 @@ class KeyStates:
                 raise LimitExceeded(f"this host has reached the limit of {STORES_MAX} stores")
             number = 1 + max((s.number for s in self.stores.values()), default=0)
             self.disk.put(META, b"store/" + name.encode(), codec.dumps(number))
-            definition = StoreDef(name, "siblings")
-            held = StoreStates(number, definition, self.disk, self.cache)
-            self.stores[name] = held
+            held = self._open(name, number)
         return held
 
     def begin_flush(self) -> None:

@@ -104,7 +104,7 @@ class StateAssembler:
 
     def take(self, store: str, key: str) -> Entries:
         """Remove and return the buffered parts of a key."""
-        staged = self._staged.pop((store, key), None) if self._staged else None
+        staged = self._staged.pop((store, key), None)
         return [] if staged is None else staged.entries
 
     def take_old(self, now: float) -> Entries:

@@ -5,6 +5,7 @@ Sequence numbers are assigned in order and never reused. An update that raises c
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -26,6 +27,7 @@ from quorate.consistency.replica.states import (
     GROUP,
     REGISTER,
     CrdtState,
+    KeyState,
     RegisterState,
     Vector,
     joined,
@@ -92,6 +94,10 @@ def register_over(state: CrdtState) -> RegisterState:
     return register
 
 
+def _wrong_type(store: str, key: str, state: KeyState, kind: str) -> WrongType:
+    return WrongType(f"store {store!r}, key {key!r} is a {state.kind}, not a {kind}")
+
+
 @dataclass(eq=False, repr=False)
 class Writer:
     """Makes the local updates of one replica."""
@@ -130,7 +136,7 @@ class Writer:
         self._together = 0
         """The number of following updates that must go in the current batch."""
         self.unsynced_bytes = self.waiting_updates = 0
-        self._sizes: list[tuple[int, int]] = []
+        self._sizes: deque[tuple[int, int]] = deque()
         self.written = 0
 
     def begin(self, actor: int, head: int, logged: int) -> None:
@@ -139,12 +145,8 @@ class Writer:
 
     def _check(self, key: str, size_bytes: int) -> None:
         self.check_caller()
-        if self.closed is not None:
-            raise self.closed
-        if self.clock_error is not None:
-            raise self.clock_error
-        if self.leaving is not None:
-            raise self.leaving
+        if refusal := self.closed or self.clock_error or self.leaving:
+            raise refusal
         if self.log.full:
             raise StorageFull("this host's disk is full; nothing was written")
         # Updates that were admitted together must not be refused halfway.
@@ -199,7 +201,7 @@ class Writer:
             state = self.merger.new_register(held, key)
         elif not isinstance(state, RegisterState):
             if not self.is_hidden(store, key):
-                raise WrongType(f"store {store!r}, key {key!r} is a {state.kind}, not a register")
+                raise _wrong_type(store, key, state, REGISTER)
             state = register_over(state)
         for entry in state.entries:
             if entry.stamp > floor:
@@ -236,7 +238,7 @@ class Writer:
         if state is None:
             state = self.merger.new_crdt(kind)
         if isinstance(state, RegisterState) or state.kind != kind:
-            raise WrongType(f"store {store!r}, key {key!r} is a {state.kind}, not a {kind}")
+            raise _wrong_type(store, key, state, kind)
         if self.is_hidden(store, key) and op != "reset" and not state.is_dead:
             # Reads show a deleted key, so the operation must not bring the old content back.
             if self._together:  # `admit` did not count the reset
@@ -289,7 +291,7 @@ class Writer:
         if state is None:
             state = self.merger.new_crdt(delta.kind)
         if isinstance(state, RegisterState) or state.kind != delta.kind:
-            raise WrongType(f"store {store!r}, key {key!r} is a {state.kind}, not a {delta.kind}")
+            raise _wrong_type(store, key, state, delta.kind)
         before = self._earlier(store, key, delta.kind)
         sent: Delta = delta
         if before is not None:
@@ -318,7 +320,7 @@ class Writer:
             elif kind == REGISTER and self.is_hidden(store, key):
                 self.close_batch()  # or `_earlier` might close it between two admitted updates
             else:
-                raise WrongType(f"store {store!r}, key {key!r} is a {state.kind}, not a {kind}")
+                raise _wrong_type(store, key, state, kind)
         self.hlc.observe(floor)
 
     def admit(self, updates: int, size_bytes: int) -> None:
@@ -337,8 +339,7 @@ class Writer:
 
     def delete(self, store: str, key: str, deps: Vector | None, floor: int) -> Update:
         """Write a tombstone for a register, or reset a CRDT."""
-        held = self._store(store)
-        state = held.load(check_key(key))
+        state = self._store(store).load(check_key(key))
         if isinstance(state, CrdtState) and not self.is_hidden(store, key):
             return self.operate(store, key, state.kind, "reset", [], deps, floor)
         return self.put(store, key, None, deps, floor)
@@ -404,22 +405,14 @@ class Writer:
                 stamp_max = row[batches.STAMP]
             if row[batches.KIND] != 0 and type(row[batches.FIRST]) is not list:
                 row[batches.FIRST] = row[batches.FIRST].brief()
-        batch = batches.Batch(self.actor, self.logged, upto, stamp_max, rows)
-        body = batches.encode_batch(batch)
-        self.log.append_own(body, self.actor, self.logged, upto)
+        self.log_batch(batches.Batch(self.actor, self.logged, upto, stamp_max, rows))
         self.logged = upto
 
-    def log_empty_batch(self, actor: int, prev: int, upto: int) -> None:
-        """Extend the log of a former actor from `prev` to `upto`, without any update."""
-        body = batches.encode_batch(batches.Batch(actor, prev, upto, 0, []))
-        self.log.append_own(body, actor, prev, upto)
+    def log_batch(self, batch: batches.Batch) -> None:
+        """Append a batch of one of this host's actors to the log."""
+        self.log.append_own(batches.encode_batch(batch), batch.actor, batch.prev, batch.upto)
 
     def on_synced(self, group: int) -> None:
         """Stop counting the batches up to `group` as unsynced."""
-        done = 0
-        for at, size_bytes in self._sizes:
-            if at > group:
-                break
-            done += 1
-            self.unsynced_bytes -= size_bytes
-        del self._sizes[:done]
+        while self._sizes and self._sizes[0][0] <= group:
+            self.unsynced_bytes -= self._sizes.popleft()[1]

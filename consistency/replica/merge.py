@@ -72,9 +72,11 @@ class StateMerger:
 
     def _floor(self, held: StoreStates, key: str) -> Vector:
         """Return the initial context of a key that this host does not have."""
-        if not self.collected or not self.is_complete(held, key):
-            return {}
-        if (held.definition.name, key) in self.quarantine.rows:
+        if (
+            not self.collected
+            or not self.is_complete(held, key)
+            or (held.definition.name, key) in self.quarantine.rows
+        ):
             return {}
         return self.known_of(held, key, self.collected)
 
@@ -263,8 +265,7 @@ class StateMerger:
                 self.changed(held, key, fresh, group)
                 return True
         if not isinstance(state, RegisterState):
-            incoming = RegisterState(entries, context)
-            return self._two_types(held, key, state, incoming, group)
+            return self._two_types(held, key, state, RegisterState(entries, context), group)
         before = state.entries
         if not state.merge(entries, context):
             return False
@@ -311,19 +312,16 @@ class StateMerger:
     def _join_crdt(self, held: StoreStates, key: str, other: CrdtState, group: int) -> bool:
         state = held.states.get(key) or held.load(key)
         cut = self._floor(held, key)
-        if state is None:
-            if not cut:
-                self.changed(held, key, other, group)
-                return True
+        if state is None and not cut:
+            state = other
+        elif state is None:
             state = self.new_crdt(other.kind)
             merge_above(state, other, cut)
             if state.is_dead and state.covered_by(cut):
                 return False
-            self.changed(held, key, state, group)
-            return True
-        if isinstance(state, RegisterState) or state.kind != other.kind:
+        elif isinstance(state, RegisterState) or state.kind != other.kind:
             return self._two_types(held, key, state, other, group)
-        if not (merge_above(state, other, cut) if cut else state.merge(other)):
+        elif not (merge_above(state, other, cut) if cut else state.merge(other)):
             return False
         self.changed(held, key, state, group)
         return True
@@ -338,13 +336,12 @@ class StateMerger:
         """
         if has_collected(mine, theirs):
             return False
-        over = has_collected(theirs, mine)
-        keep_mine = not over and mine.kind < theirs.kind  # the first name wins on every host
-        if not over:
+        if not has_collected(theirs, mine):
+            keep_mine = mine.kind < theirs.kind  # the first name wins on every host
             loser = theirs if keep_mine else mine
             self._tell(held, conflict_of(held, key, None, lost_entries(loser), "type"))
-        if keep_mine:
-            return False
+            if keep_mine:
+                return False
         theirs.digest = mine.digest
         self.changed(held, key, theirs, group)
         return True
@@ -359,7 +356,7 @@ def conflict_of(
 ) -> Conflict:
     """Build a conflict, dated by its newest entry."""
     definition = held.definition
-    stamp = max(entry.stamp for entry in (*losers, *([winner] if winner else [])))
+    stamp = max(entry.stamp for entry in (*losers, winner) if entry)
     at_ms = stamp >> MS_SHIFT
     return Conflict(definition.name, key, definition.resolver, at_ms, winner, losers, reason)
 
@@ -384,9 +381,11 @@ def merge_above(state: CrdtState, other: CrdtState, cut: Vector) -> bool:
 
 def has_collected(state: KeyState, other: KeyState) -> bool:
     """Return whether `state` is a register whose writer had seen all of the CRDT `other`."""
-    if not isinstance(state, RegisterState) or isinstance(other, RegisterState):
-        return False
-    return other.covered_by(state.context)
+    return (
+        isinstance(state, RegisterState)
+        and isinstance(other, CrdtState)
+        and other.covered_by(state.context)
+    )
 
 
 def lost_entries(state: KeyState) -> list[RegisterEntry]:

@@ -161,8 +161,7 @@ class UpdateSender:
         """Record an acknowledgement, and return whether it is new."""
         peer = self.peer(host)
         peer.last_notified = self.now()
-        notification = upto > peer.acked.get(actor, 0)
-        if notification:
+        if notification := upto > peer.acked.get(actor, 0):
             peer.acked[actor] = upto
         peer.check_unacked()
         return notification
@@ -417,12 +416,10 @@ class UpdateSender:
                 continue  # reported as a gap
             bodies.append(self.body_for(peer.host, record))
             size_bytes += len(bodies[-1])
-        if bodies and not self.send(peer.host, self._push(bodies, again=True), True):
-            return True
         if bodies:
-            peer.rescan = (epoch, position, last)
-            return True
-        if self.send(peer.host, message("rescanned", epoch=epoch, **self.rescan_fields()), True):
+            if self.send(peer.host, self._push(bodies, again=True), True):
+                peer.rescan = (epoch, position, last)
+        elif self.send(peer.host, message("rescanned", epoch=epoch, **self.rescan_fields()), True):
             peer.rescan = None
         return peer.rescan is not None
 
@@ -443,11 +440,10 @@ class UpdateSender:
         """Whether the wall clocks of most hosts that are linked are near this host's."""
         walls = [peer.wall for peer in self.peers.values() if peer.greeted]
         now, (_, own_ms) = self.now(), self.times_ms()
-        near = 0
-        for wall in walls:
-            if wall is not None:
-                ahead_ms = wall[0] + (now - wall[1]) * 1000 - own_ms
-                near += abs(ahead_ms) <= self.config.drift_max_ms
+        near = sum(
+            abs(wall_ms + (now - at) * 1000 - own_ms) <= self.config.drift_max_ms
+            for wall_ms, at in filter(None, walls)
+        )
         return near * 2 > len(walls)
 
     # --- progress of the peers --------------------------------------------------------------------
@@ -458,14 +454,10 @@ class UpdateSender:
 
     def first_lacking(self, host: str) -> tuple[str, str] | None:
         """Return (store, key) of the first local update that the peer needs and lacks."""
-        acked = self.peer(host).acked
-        for record in self.log.own:
-            if record.upto > acked.get(record.actor, 0):
-                batch = batches.decode_record(self._body(record))
-                rows = batch.updates if isinstance(batch, batches.Batch) else []
-                for row in rows:
-                    if self.routes is None or host in self.routes.destinations(row):
-                        return row[batches.STORE], row[batches.KEY]
+        for record in self._unacked_records(host):
+            for row in batches.updates_of(self._body(record)):
+                if self.routes is None or host in self.routes.destinations(row):
+                    return row[batches.STORE], row[batches.KEY]
         return None
 
     def acked_position(self, hosts: list[str]) -> int:
@@ -474,8 +466,7 @@ class UpdateSender:
         return min((first.position - 1 for first in firsts if first), default=1 << 62)
 
     def _unacked_records(self, host: str) -> Iterator[OwnRecord]:
-        peer = self.peers.get(host)
-        acked = {} if peer is None else peer.acked
+        acked = self.peers[host].acked if host in self.peers else {}
         return (record for record in self.log.own if record.upto > acked.get(record.actor, 0))
 
     def holding(self, actor: int, seq: int) -> list[str]:

@@ -8,6 +8,7 @@ stability; Baquero, Almeida, Shoker 2017, "Pure operation-based replicated data 
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
@@ -43,7 +44,7 @@ class ReplicationProgress:
     reports: dict[str, Report] = field(default_factory=dict)
     newest_epoch: int = 0
     """The newest ring that any peer has reported."""
-    waiting: list[tuple[int, int, int]] = field(default_factory=list)
+    waiting: deque[tuple[int, int, int]] = field(default_factory=deque)
     """(commit group, actor, seq): applied once the group is synced."""
     ahead: Vector = field(default_factory=dict)
     """The highest sequence numbers that arrived out of order, in key states or in a rescan, or
@@ -76,14 +77,10 @@ class ReplicationProgress:
     def on_synced(self, group: int) -> Vector:
         """Advance `applied` after a commit group was synced, and return the changed entries."""
         moved: Vector = {}
-        keep = 0
-        for position, (at, actor, seq) in enumerate(self.waiting):
-            if at > group:
-                break
-            keep = position + 1
+        while self.waiting and self.waiting[0][0] <= group:
+            _, actor, seq = self.waiting.popleft()
             if seq > self.applied.get(actor, 0):
                 self.applied[actor] = moved[actor] = seq
-        del self.waiting[:keep]
         return moved
 
     def covers(self, vector: Mapping[int, int]) -> bool:

@@ -79,4 +79,6 @@ def _batch(position: int, body: bytes) -> batches.Batch:
 
 
 def _restricted(body: bytes, batch: batches.Batch, rows: list[batches.Update]) -> bytes:
-    return body if len(rows) == len(batch.updates) else batches.restricted(batch, batch.prev, rows)
+    if len(rows) == len(batch.updates):
+        return body
+    return batches.encode_batch(batches.Batch(*batch[:-1], rows))

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from quorate.consistency.merkle.ports import AbsorbResult
@@ -96,15 +97,15 @@ class ExchangeStates:
         try:
             self.replica.hlc.observe(stamp_max)
         except ClockAhead as error:
-            text = str(error)
-            self.replica.scheduler.call_soon(lambda: done(AbsorbResult(0, [], {}, text)))
+            self.replica.scheduler.call_soon(partial(done, AbsorbResult(failed=str(error))))
             return
         group, changed = self.replica.log.group, 0
         gone: list[tuple[str, str]] = []
-        logged: list[list[Any]] = []
-        for entry, error in unread:
-            if self.replica.quarantine.keep(entry[0], entry[1], 0, entry[2], error):
-                logged.append(entry)
+        logged = [
+            entry
+            for entry, error in unread
+            if self.replica.quarantine.keep(entry[0], entry[1], 0, entry[2], error)
+        ]
         for entry, state in taken:
             name, key, _ = entry
             if not isinstance(state, dict) and self.replica.merger.is_dead(name, key, state):
@@ -134,8 +135,7 @@ class ExchangeStates:
         """Return the part of this host's cut that is valid for all of these keys."""
         cut = self.replica.merger.collected
         for name, key in gone:
-            held = self.replica.key_states.store(name)
-            cut = self.replica.merger.known_of(held, key, cut)
+            cut = self.replica.merger.known_of(self.replica.key_states.store(name), key, cut)
         return dict(cut)
 
     def barrier(self, done: Callable[[], None]) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from quorate.consistency.crdt import Crdt, decode
-from quorate.consistency.versions.vectors import covers
+from quorate.consistency.versions.vectors import covers, join_into
 from quorate.core.structures.shapes import as_list, is_dict, is_list
 from quorate.core.structures.tuples import maker
 from quorate.core.values import codec
@@ -52,10 +52,10 @@ class RegisterState:
     __slots__ = ("context", "digest", "entries", "lsn")
     kind = REGISTER
 
-    def __init__(self, entries: list[RegisterEntry], context: Vector, lsn: int = 0) -> None:
+    def __init__(self, entries: list[RegisterEntry], context: Vector) -> None:
         self.entries = entries
         self.context = context
-        self.lsn = lsn
+        self.lsn = 0
         """The commit group of the last change; synced when the replica's `synced_lsn` is at it."""
         self.digest: int | None = None
         """The key's digest in the Merkle tree, or None if it is not in the tree yet."""
@@ -151,12 +151,12 @@ class CrdtState:
 
     __slots__ = ("borrowers", "crdt", "deps", "digest", "kind", "lsn", "stamp")
 
-    def __init__(self, crdt: Crdt, stamp: int, deps: Vector | None = None, lsn: int = 0) -> None:
+    def __init__(self, crdt: Crdt, stamp: int, deps: Vector | None = None) -> None:
         self.crdt = crdt
         self.kind = crdt.kind
         self.stamp = stamp
         self.deps = deps or {}
-        self.lsn = lsn
+        self.lsn = 0
         self.digest: int | None = None
         self.borrowers: tuple[object, ...] = ()
         """The holders of forks of `crdt`. A change must use `writable`, except that of a counter,
@@ -236,9 +236,7 @@ def joined(one: Vector, other: Vector) -> Vector:
     else:
         return other
     result = dict(one)
-    for actor, seq in other.items():
-        if seq > result.get(actor, 0):
-            result[actor] = seq
+    join_into(result, other)
     return result
 
 

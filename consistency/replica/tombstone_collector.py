@@ -113,13 +113,11 @@ class Collector:
             self.merger.adopt(cut)  # before anything is removed
             held.remove(key)
             self.collected_keys += 1
-            return
-        if isinstance(state, RegisterState):
+        elif isinstance(state, RegisterState):
             alive = [e for e in state.entries if e.value is not None]
             if covered and len(alive) < len(state.entries):
                 self.merger.adopt(cut)  # a tombstone beside siblings
                 state.entries = alive
                 self.merger.changed(held, key, state, state.lsn)
-            return
-        if not state.is_dead:
+        elif not state.is_dead:
             held.not_collectable(key)
