@@ -89,9 +89,8 @@ class RingContext:
     def __post_init__(self) -> None:
         self.reports = deque(maxlen=self.config.reports_kept_max)
 
-    def on_report(self, report: Report) -> None:
-        """Record an exchange that has ended."""
-        self.reports.append(report)
+    def now(self) -> float:
+        return self.clock.monotonic()
 
     def numbers_of_replicas(self) -> frozenset[int]:
         """Return the replica counts of all local stores, and the default count."""
@@ -103,7 +102,7 @@ class RingContext:
             return False
         if self.members and host not in self.members:
             return True
-        now = self.clock.monotonic()
+        now = self.now()
         return now - self.down_since.setdefault(host, now) >= self.config.dead_after_s
 
     def sync(self, peer: str, parts: Parts, done: OnSynced) -> None:
@@ -112,6 +111,20 @@ class RingContext:
         `parts` maps each store's replica count to the partitions to compare.
         """
         _PeerSync(self, peer, parts, done).go()
+
+
+class PeerBackoff(dict[str, float]):
+    """When each peer may be tried again after a failed exchange."""
+
+    def __init__(self, context: RingContext) -> None:
+        self._context = context
+
+    def on_failed(self, peer: str) -> None:
+        self[peer] = self._context.now() + self._context.config.retry_s
+
+    def allows(self, peer: str) -> bool:
+        """Return whether the peer is reachable, and its backoff has ended."""
+        return peer in self._context.up and self._context.now() >= self.get(peer, 0.0)
 
 
 class _PeerSync:
@@ -137,8 +150,7 @@ class _PeerSync:
         if not self._handled and not self._reports:
             groups[self._parts(REPLICAS_DEFAULT)] = []  # at least discover the peer's stores
         for name in sorted(names):
-            parts = self._parts(known[name])
-            groups.setdefault(parts, []).append(name)
+            groups.setdefault(self._parts(known[name]), []).append(name)
         self._handled.update(names)
         return [(parts, stores) for parts, stores in groups.items() if parts]
 
@@ -149,7 +161,7 @@ class _PeerSync:
         (parts, stores), *rest = groups
 
         def ended(report: Report) -> None:
-            self._context.on_report(report)
+            self._context.reports.append(report)
             self._reports.append(report)
             self._others.update(report.others)
             if report.complete and self._context.running:

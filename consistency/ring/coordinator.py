@@ -15,7 +15,7 @@ quorum never declares a host dead.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -67,16 +67,13 @@ def decide(view: View, config: CoordinatorConfig) -> Proposal | None:
     if not view.quorum:
         return None
     if ring is None:
-        hosts = _some(view.members - view.leaving)
+        hosts = sorted(view.members - view.leaving)[:HOSTS_MAX_HOSTS]
         return Proposal(Ring.of(1, hosts), "the first ring") if hosts else None
     if ring.before is not None:
         return _moving(view, ring, config)
-    for host, why in _goers(view, ring, config):
-        rest = [other for other in ring.hosts if other != host]
-        if _anyone(view, rest, config):
-            return Proposal(Ring.of(ring.epoch + 1, rest, ring.hosts), f"{host} {why}")
-    joiners = _joiners(view, ring, config)
-    if joiners:
+    for _, rest, why in _departures(view, ring, config):
+        return Proposal(Ring.of(ring.epoch + 1, rest, ring.hosts), why)
+    if joiners := _joiners(view, ring, config):
         hosts = [*ring.hosts, *joiners]
         why = f"{', '.join(joiners)} came"
         return Proposal(Ring.of(ring.epoch + 1, hosts, ring.hosts), why)
@@ -86,11 +83,10 @@ def decide(view: View, config: CoordinatorConfig) -> Proposal | None:
 def _moving(view: View, ring: Ring, config: CoordinatorConfig) -> Proposal | None:
     if view.ready >= set(ring.hosts):
         return Proposal(Ring.of(ring.epoch + 1, ring.hosts), "all hosts have what they gained")
-    for host, why in _goers(view, ring, config):
-        rest = [other for other in ring.hosts if other != host]
-        if host not in view.ready and _anyone(view, rest, config):
+    for host, rest, why in _departures(view, ring, config):
+        if host not in view.ready:
             # All keys are still with the owners under `before`: move away from the same hosts.
-            return Proposal(Ring.of(ring.epoch + 1, rest, ring.before), f"{host} {why}")
+            return Proposal(Ring.of(ring.epoch + 1, rest, ring.before), why)
     if view.members.isdisjoint(ring.hosts) and (joiners := _joiners(view, ring, config)):
         return Proposal(Ring.of(ring.epoch + 1, joiners, ring.before), "all owners were removed")
     return None
@@ -117,16 +113,15 @@ def _goers(view: View, ring: Ring, config: CoordinatorConfig) -> list[tuple[str,
     return removed + dead + leaving
 
 
-def _anyone(view: View, hosts: Iterable[str], config: CoordinatorConfig) -> bool:
-    """Return whether any of `hosts` is a live member that could take over."""
-    return any(
-        host in view.members and view.absent_s.get(host, 0.0) < config.dead_after_s
-        for host in hosts
-    )
-
-
-def _some(hosts: Iterable[str]) -> list[str]:
-    return sorted(hosts)[:HOSTS_MAX_HOSTS]
+def _departures(
+    view: View, ring: Ring, config: CoordinatorConfig
+) -> Iterator[tuple[str, list[str], str]]:
+    """Yield each host that should go and leaves a live owner behind, the other hosts, and why."""
+    alive = {host for host in view.members if view.absent_s.get(host, 0.0) < config.dead_after_s}
+    for host, why in _goers(view, ring, config):
+        rest = [other for other in ring.hosts if other != host]
+        if alive.intersection(rest):
+            yield host, rest, f"{host} {why}"
 
 
 @dataclass(slots=True)
@@ -200,7 +195,7 @@ class RingCoordinator:
         self._heard[self.host_id] = now
         epoch = 0 if self.ring is None else self.ring.epoch
         reports = {h: r for h, r in self._reports.items() if h in self.members}
-        absent = {h: max(0.0, now - at) for h, at in self._heard.items() if h in self.members}
+        absent = {h: max(0.0, now - self._heard[h]) for h in self.members}
         return View(
             ring=self.ring,
             members=self.members,

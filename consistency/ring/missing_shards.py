@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from quorate.consistency.merkle.initiator import Report
-from quorate.consistency.ring.context import RingContext
+from quorate.consistency.ring.context import PeerBackoff, RingContext
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Shard
 from quorate.core.values.codec import Malformed
 
@@ -28,7 +28,7 @@ ByMember = dict[str, frozenset[Shard]]
 
 def to_plain(shards: Mapping[str, frozenset[Shard]]) -> dict[str, list[list[int]]]:
     """Encode shards by member for a message or the disk."""
-    return {member: [list(shard) for shard in sorted(some)] for member, some in shards.items()}
+    return {member: list(map(list, sorted(some))) for member, some in shards.items()}
 
 
 def from_plain(plain: Any) -> ByMember:
@@ -52,7 +52,7 @@ def from_plain(plain: Any) -> ByMember:
 def holders_from_plain(plain: Any) -> list[list[str]]:
     """Validate the result of `Rebalancer.absent_holders` from a peer. Raises `Malformed`."""
     try:
-        return [[str(host) for host in hosts] for hosts in plain]
+        return [list(map(str, hosts)) for hosts in plain]
     except TypeError as error:
         raise Malformed("expected lists of hosts") from error
 
@@ -68,9 +68,9 @@ class AbsentMembers:
     def __init__(self, context: RingContext, on_change: Callable[[], None]) -> None:
         self._context = context
         self._on_change = on_change
-        saved = context.data.load_absent()
-        self._shards: ByMember = {} if saved is None else from_plain(saved[0])
-        self.orphans: ByMember = {} if saved is None else from_plain(saved[1])
+        saved: Any = context.data.load_absent() or ({}, {})
+        self._shards = from_plain(saved[0])
+        self.orphans = from_plain(saved[1])
         """The subset of each member's shards that no reachable host had."""
         self._saves = self._saved = 0
         self._spoke: set[str] = set()
@@ -83,7 +83,7 @@ class AbsentMembers:
         self._reporting = False
         self._accepted: set[str] = set()
         """The removed members whose lost shards have been reported."""
-        self._retry_at: dict[str, float] = {}
+        self._backoff = PeerBackoff(context)
 
     # --- queries --------------------------------------------------------------------------------
 
@@ -92,13 +92,11 @@ class AbsentMembers:
 
     def of(self, shard: Shard) -> frozenset[str]:
         """Return the members whose updates to `shard` may be missing here."""
-        if not self._shards:
-            return NOBODY
-        return frozenset(host for host, theirs in self._shards.items() if shard in theirs)
+        return _members_with(self._shards, shard) if self._shards else NOBODY
 
     def holders(self, shard: Shard) -> frozenset[str]:
         """Return the members that have the only copies of `shard`, if it is orphaned."""
-        return frozenset(host for host, theirs in self.orphans.items() if shard in theirs)
+        return _members_with(self.orphans, shard)
 
     def is_orphaned(self, shard: Shard) -> bool:
         """Return whether updates of any host to `shard` may be missing here."""
@@ -138,7 +136,7 @@ class AbsentMembers:
     def _restart_comparisons(self) -> None:
         self._turn += 1
         self._compared.clear()
-        self._retry_at.clear()
+        self._backoff.clear()
 
     def _keep(
         self, keeps: Callable[[str, Shard], bool], recovered: frozenset[Shard] = NO_SHARDS
@@ -172,10 +170,9 @@ class AbsentMembers:
         if not self._spoke:
             return
         sources = self._sources(placement)
-        now = self._context.clock.monotonic()
         room = self._context.config.syncs_max - len(self._running)
-        for peer in sorted(sources & self._context.up - self._compared - self._running):
-            if room > 0 and now >= self._retry_at.get(peer, 0.0):
+        for peer in sorted(sources - self._compared - self._running):
+            if room > 0 and self._backoff.allows(peer):
                 room -= 1
                 self._sync_with(peer, placement)
         if self._spoke and all(map(self._is_done_with, sources)) and self._losses_are_accepted():
@@ -209,9 +206,7 @@ class AbsentMembers:
         return self._accepted.issuperset(hosts)
 
     def _is_done_with(self, peer: str) -> bool:
-        if peer in self._compared:
-            return True
-        return peer not in self._spoke and self._context.is_gone(peer)
+        return peer in self._compared or (peer not in self._spoke and self._context.is_gone(peer))
 
     def _missing(self) -> frozenset[Shard]:
         return NO_SHARDS.union(*(self._shards[member] for member in self._spoke))
@@ -225,7 +220,8 @@ class AbsentMembers:
         return (found | self._spoke & self._context.members) - {self._context.host_id}
 
     def _sync_with(self, peer: str, placement: Placement) -> None:
-        context, turn, missing = self._context, self._turn, self._missing()
+        turn = self._turn
+        missing = self._missing()
         was_absent = peer in self._spoke
 
         def parts(replicas: int) -> frozenset[int]:
@@ -239,11 +235,11 @@ class AbsentMembers:
             if complete:
                 self._compared.add(peer)
             else:
-                self._retry_at[peer] = context.clock.monotonic() + context.config.retry_s
+                self._backoff.on_failed(peer)
             self.work(placement)
 
         self._running.add(peer)
-        context.sync(peer, parts, done)
+        self._context.sync(peer, parts, done)
 
 
 def _union(*records: ByMember) -> ByMember:
@@ -253,3 +249,7 @@ def _union(*records: ByMember) -> ByMember:
             if shards:
                 found[member] = found.get(member, NO_SHARDS) | shards
     return found
+
+
+def _members_with(records: ByMember, shard: Shard) -> frozenset[str]:
+    return frozenset(member for member, shards in records.items() if shard in shards)

@@ -9,7 +9,7 @@ Ravishankar, 1998). When a host joins or leaves, only the partitions that it gai
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from functools import lru_cache
 from hashlib import blake2b
 from typing import Any, NamedTuple
@@ -162,9 +162,7 @@ def _rankings(hosts: tuple[str, ...]) -> tuple[tuple[str, ...], ...]:
 def _table(hosts: tuple[str, ...], before: tuple[str, ...] | None, replicas: int) -> _Table:
     now = tuple(ranked[:replicas] for ranked in _rankings(hosts))
     then = now if before is None else tuple(r[:replicas] for r in _rankings(before))
-    both = tuple(
-        a + tuple(host for host in b if host not in a) for a, b in zip(now, then, strict=True)
-    )
+    both = tuple(tuple(dict.fromkeys(a + b)) for a, b in zip(now, then, strict=True))
     return _Table(now, then, both)
 
 
@@ -174,7 +172,7 @@ class Placement:
     def __init__(self, ring: Ring) -> None:
         self.ring = ring
         self._tables: dict[int, _Table] = {}
-        self._sets: dict[tuple[str, ...], frozenset[int]] = {}
+        self._sets: dict[tuple[str, str, int], frozenset[int]] = {}
 
     def owners(self, partition: int, replicas: int) -> tuple[str, ...]:
         """The owners under the present hosts."""
@@ -190,38 +188,30 @@ class Placement:
 
     def owned(self, host: str, replicas: int) -> frozenset[int]:
         """The partitions that `host` owns."""
-        table = self._table(replicas).owners
-        return self._where(("owned", host, str(replicas)), lambda p: host in table[p])
+        return self._partitions("owners", host, replicas)
 
     def held(self, host: str, replicas: int) -> frozenset[int]:
         """The partitions whose updates go to `host`: owned now, or under `before`."""
-        table = self._table(replicas).destinations
-        return self._where(("held", host, str(replicas)), lambda p: host in table[p])
+        return self._partitions("destinations", host, replicas)
 
     def gained(self, host: str, replicas: int) -> frozenset[int]:
         """The partitions that `host` owns and did not own under `before`."""
-        table = self._table(replicas)
-        return self._where(
-            ("gained", host, str(replicas)),
-            lambda p: host in table.owners[p] and host not in table.former[p],
-        )
+        return self.owned(host, replicas) - self._partitions("former", host, replicas)
 
     def shared(self, one: str, other: str, replicas: int) -> frozenset[int]:
         """The partitions whose updates go to both hosts."""
-        table = self._table(replicas).destinations
-        return self._where(
-            ("shared", one, other, str(replicas)), lambda p: one in table[p] and other in table[p]
-        )
+        return self.held(one, replicas) & self.held(other, replicas)
 
-    def _where(self, name: tuple[str, ...], holds: Callable[[int], bool]) -> frozenset[int]:
-        found = self._sets.get(name)
-        if found is None:
-            found = self._sets[name] = frozenset(p for p in range(PARTITIONS) if holds(p))
-        return found
+    def _partitions(self, column: str, host: str, replicas: int) -> frozenset[int]:
+        """Return the partitions for which that column of the table names `host`."""
+        key = column, host, replicas
+        if key not in self._sets:
+            rows = enumerate(getattr(self._table(replicas), column))
+            self._sets[key] = frozenset(partition for partition, hosts in rows if host in hosts)
+        return self._sets[key]
 
     def _table(self, replicas: int) -> _Table:
         table = self._tables.get(replicas)
         if table is None:
-            ring = self.ring
-            table = self._tables[replicas] = _table(ring.hosts, ring.before, replicas)
+            table = self._tables[replicas] = _table(self.ring.hosts, self.ring.before, replicas)
         return table

@@ -39,8 +39,7 @@ class Rebalancer:
 
     def start(self) -> None:
         """Start ticking, with the ring that the replica last used."""
-        ring = self._context.data.ring
-        if ring is not None:
+        if ring := self._context.data.ring:
             self.on_ring(ring)
         self._on_tick()
 
@@ -52,8 +51,7 @@ class Rebalancer:
     def _on_tick(self) -> None:
         if not self._context.running:
             return
-        tick_s = self._context.config.tick_s
-        self._timer = self._context.scheduler.call_later(tick_s, self._on_tick)
+        self._timer = self._context.scheduler.call_later(self._context.config.tick_s, self._on_tick)
         self.acquisition.work()
         self.release.work()
         self.maintenance.work()
@@ -64,9 +62,9 @@ class Rebalancer:
     def on_ring(self, ring: Ring) -> None:
         """Adopt a ring, unless the rebalancer or the replica already knows a newer one."""
         context = self._context
-        if context.data.ring is not None and ring.epoch < context.data.ring.epoch:
+        if context.data.ring and ring.epoch < context.data.ring.epoch:
             return
-        if context.placement is not None and ring.epoch <= context.placement.ring.epoch:
+        if context.placement and ring.epoch <= context.placement.ring.epoch:
             return
         context.placement = placement = Placement(ring)
         self.release.on_ring(placement)
@@ -88,7 +86,7 @@ class Rebalancer:
             self.maintenance.on_peer_up(peer)
         elif not up:
             context.up.discard(peer)
-            context.down_since.setdefault(peer, context.clock.monotonic())
+            context.down_since.setdefault(peer, context.now())
 
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
         """Handle a `rescanned` message. Raises `UsageError` if it is malformed."""
@@ -182,8 +180,7 @@ class Rebalancer:
         if not self._drained or placement is None:
             return
         ring = placement.ring
-        gone = ring.before is None and ring.hosts and self._context.host_id not in ring.hosts
-        if not gone:
+        if ring.before is not None or not ring.hosts or self._context.host_id in ring.hosts:
             return
         if not self.release.gives:
             self._make_updates(False)  # otherwise some update would always be in flight
@@ -217,13 +214,12 @@ def _why_blocked(context: RingContext, release: ShardRelease) -> str:
     why = {report.peer: report.why for report in context.reports if report.why}
     found: list[str] = []
     for host in others:
-        lacks = _lacks(context, placement, release, host)
-        if lacks is not None and len(found) < NAMED_HOSTS_MAX:
+        if lacks := _lacks(context, placement, release, host):
             away = "" if host in context.up else " (out of reach)"
             because = f" ({why[host]})" if host in why else ""
             found.append(f"host {host!r}{away} is not known to have {lacks}{because}")
     if found:
-        return "; ".join(found)
+        return "; ".join(found[:NAMED_HOSTS_MAX])
     unheard = [host for host in others if host not in context.up]
     if unheard:
         return f"{', '.join(map(repr, unheard))} cannot be reached from here"
@@ -236,11 +232,9 @@ def _lacks(
     context: RingContext, placement: Placement, release: ShardRelease, host: str
 ) -> str | None:
     """Describe some data that `host` needs before this host can leave, or return None."""
-    made = context.data.unpushed_key(host)
-    if made is not None:
+    if made := context.data.unpushed_key(host):
         return f"the last update made here of store {made[0]!r}, key {made[1]!r}"
-    stray = _stray(context, placement, release, host)
-    if stray is not None:
+    if stray := _stray(context, placement, release, host):
         return f"store {stray[0]!r}, key {stray[1]!r}"
     return (
         "the updates that this host has not yet written to disk"

@@ -13,15 +13,14 @@ One peer is compared at a time. A complete exchange advances this host's applied
 from __future__ import annotations
 
 import math
-from collections import deque
 from collections.abc import Mapping
 
 from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.replica.states import meet
-from quorate.consistency.ring.context import RingContext
+from quorate.consistency.ring.context import PeerBackoff, RingContext
 from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, Placement, Shard
 from quorate.consistency.ring.shard_acquisition import ShardAcquisition
-from quorate.consistency.versions.vectors import beyond
+from quorate.consistency.versions.vectors import beyond, join_into
 
 PUT_OFF_EXCHANGES_MAX = 6
 """The number of consecutive periodic exchanges that a busy host may skip."""
@@ -34,9 +33,9 @@ class RepairSchedule:
         self._context = context
         self._acquisition = acquisition
         self._due_at = 0.0
-        self._wanted: deque[str] = deque()
+        self._wanted: dict[str, None] = {}
         self._gaps: set[str] = set()
-        self._retry_at: dict[str, float] = {}
+        self._backoff = PeerBackoff(context)
         self._running = ""
         self._put_off = 0
         self._earned: dict[Shard | str, dict[int, int]] = {}
@@ -57,7 +56,7 @@ class RepairSchedule:
 
     def on_peer_up(self, peer: str) -> None:
         """Handle a reconnected peer. The host with the lower ID starts the exchange."""
-        self._retry_at.pop(peer, None)
+        self._backoff.pop(peer, None)
         if self._context.host_id < peer:
             self._want(peer)
         self.work()
@@ -66,19 +65,16 @@ class RepairSchedule:
         """Schedule repair, because the log of `peer` no longer has updates that this host needs."""
         self.asked += 1
         self._gaps.add(peer)
-        self._want(peer)
-        for other in sorted(self._context.up):  # they may own shards that `peer` does not
-            self._want(other)
+        self._want(peer, *sorted(self._context.up))  # they may own shards that `peer` does not
         self.work()
 
-    def _want(self, peer: str) -> None:
-        if peer not in self._wanted:
-            self._wanted.append(peer)
+    def _want(self, *peers: str) -> None:
+        self._wanted |= dict.fromkeys(peers)
 
     def _plan(self) -> None:
         context = self._context
         delay_s = context.config.anti_entropy_s * context.rng.uniform(0.5, 1.5)
-        self._due_at = context.clock.monotonic() + delay_s
+        self._due_at = context.now() + delay_s
 
     # --- work -------------------------------------------------------------------------------------
 
@@ -87,14 +83,12 @@ class RepairSchedule:
         context = self._context
         if self._running or not context.running or context.placement is None:
             return
-        now = context.clock.monotonic()
+        now = context.now()
         self._notice_lost_folders(context.placement, now)
-        for peer in list(self._wanted):
-            if peer in context.up and now >= self._retry_at.get(peer, 0.0):
-                self._wanted.remove(peer)
-                self._sync(peer, context.placement)
-                return
-        if now >= self._due_at:
+        if peer := next(filter(self._backoff.allows, self._wanted), None):
+            del self._wanted[peer]
+            self._sync(peer, context.placement)
+        elif now >= self._due_at:
             self._plan()
             if context.data.busy and self._put_off < PUT_OFF_EXCHANGES_MAX:
                 self._put_off += 1
@@ -113,13 +107,14 @@ class RepairSchedule:
         noticed = self._context.data.buried().items() - self._buried_at.keys()
         if noticed:
             self._buried_at.update(dict.fromkeys(sorted(noticed), now))
-            for peer in self._sharing_peers(placement):
-                self._want(peer)
+            self._want(*self._sharing_peers(placement))
             self._bury(placement)  # immediate if this host shares no keys with a peer
 
     def _sharing_peers(self, placement: Placement) -> list[str]:
-        others = (host for host in placement.ring.hosts if host != self._context.host_id)
-        return [host for host in others if self._shares(host, placement)]
+        me = self._context.host_id
+        return [
+            host for host in placement.ring.hosts if host != me and self._shares(host, placement)
+        ]
 
     def _shares(self, peer: str, placement: Placement) -> bool:
         host = self._context.host_id
@@ -129,7 +124,7 @@ class RepairSchedule:
     def _sync(self, peer: str, placement: Placement) -> None:
         """Compare the shared shards with `peer` or, after a gap, all shards held here."""
         context, gap = self._context, peer in self._gaps
-        host, began = context.host_id, context.clock.monotonic()
+        host, began = context.host_id, context.now()
 
         def parts(replicas: int) -> frozenset[int]:
             if gap:
@@ -145,7 +140,7 @@ class RepairSchedule:
             if complete:
                 self._gaps.discard(peer)
             elif gap or peer in context.up:
-                self._retry_at[peer] = context.clock.monotonic() + context.config.retry_s
+                self._backoff.on_failed(peer)
                 self._want(peer)
             self.work()
 
@@ -173,15 +168,14 @@ class RepairSchedule:
                 vector = {actor: applied.get(actor, 0) for actor in reports[0].actors}
         held: set[Shard | str] = {*shards}
         if REPLICAS_UNKNOWN in numbers:  # any other host may be the only other owner
-            held.update(other for other in ring.hosts if other != host)
+            held.update(set(ring.hosts) - {host})
         self._earned[peer] = applied
         for number in numbers:
             for partition in placement.shared(host, peer, number):
                 self._earned[number, partition] = applied
         if held <= self._earned.keys():
             several = {id(v): v for at, v in self._earned.items() if at in held}
-            for actor, seq in meet(several.values()).items():
-                vector[actor] = max(seq, vector.get(actor, 0))
+            join_into(vector, meet(several.values()))
             self._earned.clear()
         self._advance(vector)
 

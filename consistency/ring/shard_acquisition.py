@@ -16,7 +16,7 @@ from their other owners. It does not wait for unreachable members, unless they h
 from __future__ import annotations
 
 from quorate.consistency.merkle.initiator import Report
-from quorate.consistency.ring.context import RingContext
+from quorate.consistency.ring.context import PeerBackoff, RingContext
 from quorate.consistency.ring.missing_shards import NO_SHARDS, AbsentMembers, ByMember
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring, Shard
 from quorate.consistency.ring.ports import EMPTY
@@ -44,7 +44,7 @@ class ShardAcquisition:
         self._running: set[str] = set()
         self._helped: set[str] = set()
         self._compared: set[str] = set()
-        self._retry_at: dict[str, float] = {}
+        self._backoff = PeerBackoff(context)
         self.absent = AbsentMembers(context, self._on_absent_changed)
         self._reported_epoch = 0
         self.given_up = self.moves = 0
@@ -96,10 +96,8 @@ class ShardAcquisition:
         self._add_replica_counts(placement)
         self._everyone = self._all_members(ring)
         self._members = set(self._everyone)
-        for collection in (self._asked_at, self._retry_at, self._refills):
-            collection.clear()
-        self._helped.clear()
-        self._compared.clear()
+        for kept in (self._asked_at, self._backoff, self._refills, self._helped, self._compared):
+            kept.clear()
         self.absent.on_ring(lambda shard: host in placement.former(shard[1], shard[0]))
         self._stop_waiting_for_former_members()
         self.moves += bool(self._pending)
@@ -119,7 +117,7 @@ class ShardAcquisition:
     def _end_refill(self) -> None:
         self._context.data.end_refill()
         self._ready.clear()
-        self._context.hooks.on_ready(self._epoch)
+        self._announce()
 
     def _add_replica_counts(self, placement: Placement) -> None:
         """Plan the shards of replica counts that are new, as happens when a store is defined."""
@@ -153,7 +151,10 @@ class ShardAcquisition:
 
     def _on_absent_changed(self) -> None:
         if self.done:
-            self._context.hooks.on_ready(self._epoch)
+            self._announce()
+
+    def _announce(self) -> None:
+        self._context.hooks.on_ready(self._epoch)
 
     def _all_members(self, ring: Ring) -> frozenset[str]:
         """Return the other hosts that may make updates or own data."""
@@ -181,7 +182,7 @@ class ShardAcquisition:
     def add_orphans(self, orphans: ByMember) -> None:
         """Record shards of this host whose data may exist only on the given members."""
         self._record_absent({}, orphans)
-        self._context.hooks.on_ready(self._epoch)
+        self._announce()
 
     def _record_absent(self, unheard: ByMember, orphans: ByMember) -> None:
         self.absent.add(unheard, orphans)
@@ -194,9 +195,12 @@ class ShardAcquisition:
     def work(self) -> None:
         """Do whatever is possible now. Called at every tick and after every event."""
         context, placement = self._context, self._context.placement
-        if not context.running or placement is None or placement.ring.epoch != self._epoch:
-            return
-        if context.hooks.is_behind:
+        if (
+            not context.running
+            or placement is None
+            or placement.ring.epoch != self._epoch
+            or context.hooks.is_behind
+        ):
             return
         if not context.numbers_of_replicas() <= self._numbers:
             self._add_replica_counts(placement)
@@ -211,7 +215,7 @@ class ShardAcquisition:
             self._end_refill()
 
     def _ask_again(self) -> None:
-        now = self._context.clock.monotonic()
+        now = self._context.now()
         for member in sorted(self._members & self._context.up):
             if now >= self._asked_at.get(member, now):
                 message = {"type": "st", "k": "rescan", "epoch": self._epoch}
@@ -237,20 +241,15 @@ class ShardAcquisition:
     def _sync(self) -> None:
         counts = self._everyone_spoke()
         had = self._compared if counts else self._helped
-        now = self._context.clock.monotonic()
-        waiting = [
-            peer
-            for peer in self._sources()
-            if peer in self._context.up
-            and peer not in had | self._running
-            and now >= self._retry_at.get(peer, 0.0)
-        ]
+        busy = had | self._running
+        waiting = [p for p in self._sources() if p not in busy and self._backoff.allows(p)]
         self._context.rng.shuffle(waiting)
         for peer in waiting[: max(0, self._context.config.syncs_max - len(self._running))]:
             self._sync_with(peer, counts)
 
     def _sync_with(self, peer: str, counts: bool) -> None:
-        context, placement, epoch = self._context, self._context.placement, self._epoch
+        placement = self._context.placement
+        epoch = self._epoch
         if placement is None:
             return
         pending = self._pending
@@ -268,11 +267,11 @@ class ShardAcquisition:
                     if counts:
                         self._compared.add(peer)
                 else:
-                    self._retry_at[peer] = context.clock.monotonic() + context.config.retry_s
+                    self._backoff.on_failed(peer)
             self.work()
 
         self._running.add(peer)
-        context.sync(peer, parts, done)
+        self._context.sync(peer, parts, done)
 
     def _orphans(self, sources: ByMember) -> frozenset[Shard]:
         """Return the pending shards that were compared with no former owner that had them."""
@@ -308,19 +307,20 @@ class ShardAcquisition:
                 f"no former owner of {partitions} of {PARTITIONS} partitions is reachable: data "
                 "that only those hosts have is missing until one of them returns"
             )
+        host = self._context.host_id
         inherited = self._pending
-        if self._context.hooks.has_kept_data(self._context.host_id):  # it has what the others miss
-            inherited -= self._inherited.get(self._context.host_id, NO_SHARDS)
+        if self._context.hooks.has_kept_data(host):  # it has what the others miss
+            inherited -= self._inherited.get(host, NO_SHARDS)
         orphans = {
             member: awaited.get(member, NO_SHARDS)
             | self._inherited.get(member, NO_SHARDS) & inherited
-            for member in sorted({*sources, *self._inherited} - {self._context.host_id})
+            for member in sorted({*sources, *self._inherited} - {host})
         }
         self._record_absent(dict.fromkeys(sorted(self._members), self._pending), orphans)
         self._pending = NO_SHARDS
         self._ready.clear()
         self._reported_epoch = self._epoch
-        self._context.hooks.on_ready(self._epoch)
+        self._announce()
 
     def _report_loss(self, shards: frozenset[Shard]) -> None:
         """Name the stores with shards that existed only on lost disks, and are empty now."""

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 
 from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.merkle.tree import PARTITION_LEVEL
-from quorate.consistency.ring.context import RingContext
+from quorate.consistency.ring.context import PeerBackoff, RingContext
 from quorate.consistency.ring.placement import PARTITIONS, Placement
 
 _ALL_PARTITIONS = frozenset(range(PARTITIONS))
@@ -43,7 +43,7 @@ class ShardRelease:
         self._queue: deque[Stray] = deque()
         self._running = False
         self._dropping = False
-        self._retry_at: dict[str, float] = {}
+        self._backoff = PeerBackoff(context)
         self._given: dict[Stray, set[str]] | None = None
         """While this host makes no updates, the owners that have confirmed each stray since
         then.
@@ -54,10 +54,10 @@ class ShardRelease:
         """Adopt a newer ring, which invalidates all earlier confirmations."""
         keeps = self._context.host_id not in placement.ring.hosts
         delay_s = 0.0 if keeps else self._context.config.drop_after_s
-        self._check_at = self._context.clock.monotonic() + delay_s
+        self._check_at = self._context.now() + delay_s
         self._checks.clear()
         self._queue.clear()
-        self._retry_at.clear()
+        self._backoff.clear()
         if self._given is not None:
             self._given = {}
 
@@ -93,14 +93,21 @@ class ShardRelease:
 
     def _has_it(self, stray: Stray) -> set[str]:
         """Return the hosts that have confirmed a stray."""
+        check = self._current_check(stray)
+        return self._given_to(stray).union(check.by if check else ())
+
+    def _given_to(self, stray: Stray) -> set[str]:
+        return (self._given or {}).get(stray, set())
+
+    def _current_check(self, stray: Stray) -> _Check | None:
+        """Return the check of a stray, unless its keys have changed since the check began."""
         check = self._checks.get(stray)
-        shown = set[str]() if check is None or check.digest != self._digest(stray) else check.by
-        return shown | (self._given or {}).get(stray, set())
+        return check if check and check.digest == self._digest(stray) else None
 
     def work(self) -> None:
         """Start the comparisons and drops that are due. Called at every tick."""
         placement = self._placement()
-        now = self._context.clock.monotonic()
+        now = self._context.now()
         if placement is None or now < self._check_at or self._owns_all(placement):
             return
         self._settle_strays(placement)
@@ -153,32 +160,23 @@ class ShardRelease:
         return self._context.data.tree(store).level(PARTITION_LEVEL, partition, 1)[0]
 
     def _is_shown(self, placement: Placement, stray: Stray) -> bool:
-        check = self._checks.get(stray)
-        return (
-            check is not None
-            and check.digest == self._digest(stray)
-            and check.by >= set(self._owners(placement, stray))
-        )
+        check = self._current_check(stray)
+        return check is not None and check.by.issuperset(self._owners(placement, stray))
 
     def _is_given(self, placement: Placement, stray: Stray) -> bool:
-        return self._given is not None and self._given.get(stray, set()) >= set(
-            self._owners(placement, stray)
-        )
+        return self._given_to(stray).issuperset(self._owners(placement, stray))
 
     # --- comparing --------------------------------------------------------------------------------
 
     def _check_some(self, placement: Placement, strays: list[Stray]) -> None:
         """Compare some strays of one store with one owner that has not confirmed them."""
-        now = self._context.clock.monotonic()
         wanted: dict[tuple[str, str], set[int]] = {}
         for stray in strays:
-            check = self._checks.get(stray)
-            if check is None or check.digest != self._digest(stray):
-                check = self._checks[stray] = _Check(self._digest(stray))
-            has_it = check.by if self._given is None else self._given.get(stray, set()) | check.by
+            if not self._current_check(stray):
+                self._checks[stray] = _Check(self._digest(stray))
+            has_it = self._checks[stray].by | self._given_to(stray)
             for peer in self._owners(placement, stray):
-                retry_at = self._retry_at.get(peer, 0.0)
-                if peer in self._context.up and peer not in has_it and now >= retry_at:
+                if peer not in has_it and self._backoff.allows(peer):
                     wanted.setdefault((peer, stray[0]), set()).add(stray[1])
         if wanted:
             (peer, store), partitions = min(wanted.items())
@@ -191,10 +189,9 @@ class ShardRelease:
 
         def done(report: Report) -> None:
             self._running = False
-            self._context.on_report(report)
+            self._context.reports.append(report)
             if not report.complete:
-                now = self._context.clock.monotonic()
-                self._retry_at[peer] = now + self._context.config.retry_s
+                self._backoff.on_failed(peer)
                 return
             self._context.data.settle_partitions(store, before)
             for partition, check in before.items():
