@@ -7,7 +7,6 @@ one new element of a large set costs only that element.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 from quorate.consistency.merkle import messages
@@ -38,16 +37,16 @@ class FetchStep:
         after = messages.place_of(answer, "next")
         if after is not None and after <= self._after:
             raise Malformed("an exchange response makes no progress")
-        steps: list[Step] = self._rest
-        if after is not None:
-            self._after = after
-            steps = [self]
         entries = [] if state is None else [[self._store, self._key, state]]
-        if after is not None and entries:
+        if after is None:
+            absorb(whole, self._store, entries, self._rest, then, stop)
+            return
+        self._after = after
+        if entries:
             size_bytes = len(messages.bytes_of(answer, "state"))
-            whole.data.absorb_part(entries[0], size_bytes, lambda _: then(steps))
+            whole.data.absorb_part(entries[0], size_bytes, lambda _: then([self]))
         else:
-            absorb(whole, self._store, entries, steps, lambda: then(steps), stop)
+            then([self])
 
 
 class ContextStep:
@@ -76,10 +75,9 @@ class UploadStep:
 
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
         beside, self._beside = self._beside, None
-        found = None
-        if self._after is not None:
-            bytes_max = whole.part_bytes
-            found = whole.data.part(self._store, self._key, bytes_max, self._after, self._seen)
+        found = self._after and whole.data.part(
+            self._store, self._key, whole.part_bytes, self._after, self._seen
+        )
         if found is None:
             return None, beside
         state, self._after = found
@@ -94,8 +92,9 @@ class UploadStep:
 def seen_here(whole: Round, store: str, key: str) -> bytes | None:
     """Encode this host's context of a key. Return None if there is none or it is too large."""
     seen = whole.data.known(store, key) if store in whole.data.stores() else None
-    data = None if seen is None else codec.dumps(seen)
-    return None if data is None or len(data) > messages.SEEN_BYTES_MAX else data
+    if seen is None or len(data := codec.dumps(seen)) > messages.SEEN_BYTES_MAX:
+        return None
+    return data
 
 
 def pushed(
@@ -119,7 +118,7 @@ def pushed(
         return
 
     def buried(result: AbsorbResult) -> None:
-        stop(result.failed) if result.failed is not None else then(steps)
+        then(steps) if result.failed is None else stop(result.failed)
 
     whole.data.absorb([[store, key, ["gone", cut]] for key in dead], buried)
 
@@ -130,11 +129,10 @@ class CollectedStep:
     what = "push"
 
     def __init__(self, store: str, keys: list[str], cut: Any) -> None:
-        self._store, self._keys, self._cut = store, keys, dict(cut)
+        self._store, self._keys, self._cut = store, keys, cut
 
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
-        body = {"store": self._store, "states": [], "gone": self._keys, "cut": self._cut}
-        return body, None
+        return {"store": self._store, "states": [], "gone": self._keys, "cut": self._cut}, None
 
     def on_answer(self, whole: Round, answer: Message, then: Next, stop: Stop) -> None:
         pushed(whole, self._store, 0, answer, [], then, stop)
@@ -145,7 +143,7 @@ def absorb(
     store: str,
     entries: list[list[Any]],
     steps: list[Step],
-    then: Callable[[], None],
+    then: Next,
     stop: Stop,
 ) -> None:
     """Merge received states, and call `then` once they are durable.
@@ -158,14 +156,13 @@ def absorb(
             stop(result.failed)
             return
         whole.keys_changed += result.changed
-        dead = [key for _, key in result.gone]
-        if dead:
-            steps.append(CollectedStep(store, dead, result.cut))
-        then()
+        if dead := [key for _, key in result.gone]:
+            steps.append(CollectedStep(store, dead, dict(result.cut)))
+        then(steps)
 
     whole.keys_received += len(entries)
     if entries:
         whole.data.absorb(entries, absorbed)
         whole.data.settle(STATES_MAX_KEYS)  # otherwise a later call settles all of them at once
     else:
-        then()
+        then(steps)

@@ -25,6 +25,7 @@ from quorate.core.system.clock import Clock, Scheduler
 __all__ = ["Exchange", "ExchangeConfig", "Report"]
 
 Done = Callable[[Report], None]
+_REPORTED = ("keys_sent", "keys_received", "bytes_sent", "bytes_received")
 
 
 class Exchange:
@@ -53,8 +54,8 @@ class Exchange:
         self.on_report: Done | None = None
         """Called with the report of every finished exchange."""
         self._counts = dict.fromkeys(
-            ("begun", "complete", "incomplete", "malformed", "keys_sent", "keys_received"), 0
-        ) | dict.fromkeys(("bytes_sent", "bytes_received", "bytes_answered"), 0)
+            ("begun", "complete", "incomplete", "malformed", *_REPORTED, "bytes_answered"), 0
+        )
 
     # --- commands ---------------------------------------------------------------------------------
 
@@ -88,7 +89,7 @@ class Exchange:
         )
         self._sessions[session.number] = (session, done)
         self._counts["begun"] += 1
-        self._scheduler.call_soon(lambda: self._hashing.then(names, lambda _: self._begin(session)))
+        self._scheduler.call_soon(lambda: self._hashing.then(names, lambda _: session.begin()))
         return True
 
     @property
@@ -102,16 +103,11 @@ class Exchange:
         for session, _ in list(self._sessions.values()):
             session.end("stopped")
 
-    def _begin(self, session: ExchangeInitiator) -> None:
-        if not session.ended:
-            session.begin()
-
     def _finished(self, session: ExchangeInitiator, report: Report) -> None:
         _, done = self._sessions.pop(session.number)
-        counts = self._counts
-        counts["complete" if report.complete else "incomplete"] += 1
-        for name in ("keys_sent", "keys_received", "bytes_sent", "bytes_received"):
-            counts[name] += getattr(report, name)
+        self._counts["complete" if report.complete else "incomplete"] += 1
+        for name in _REPORTED:
+            self._counts[name] += getattr(report, name)
         if self.on_report is not None:
             self.on_report(report)
         done(report)

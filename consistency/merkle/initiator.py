@@ -122,6 +122,8 @@ class ExchangeInitiator:
         self.rounds = self.bytes_sent = self.bytes_received = 0
 
     def begin(self) -> None:
+        if self.ended:
+            return
         self._deadline = self.scheduler.call_later(
             self.config.round_s, lambda: self.end("the round took too long")
         )
@@ -199,6 +201,9 @@ class ExchangeInitiator:
             self.pacer.spend(size)
         else:
             wait_s = self.config.busy_s * flight.tries
+        self._launch_after(wait_s, number, flight)
+
+    def _launch_after(self, wait_s: float, number: int, flight: _Flight) -> None:
         flight.timer = self.scheduler.call_later(wait_s, lambda: self._launch(number, flight))
 
     # --- responses --------------------------------------------------------------------------------
@@ -222,9 +227,7 @@ class ExchangeInitiator:
         self.pacer.spend(size)
         if answer.get("busy") is True:
             flight.tries = 0
-            flight.timer = self.scheduler.call_later(
-                self.config.busy_s, lambda: self._launch(number, flight)
-            )
+            self._launch_after(self.config.busy_s, number, flight)
             return
         del self._flights[number]
         self.rounds += 1

@@ -29,7 +29,6 @@ A large state is transferred in parts, each a valid state, by `push` or `part`. 
 
 from __future__ import annotations
 
-import sys
 from array import array
 from collections.abc import Callable, Iterable
 from typing import Any, cast
@@ -176,35 +175,22 @@ def map_of(source: Message, name: str, kind: type, most: int = STORES_MAX_STORES
 
 def shorts_of(source: Message, name: str, below: int) -> array[int]:
     """Packed 16-bit numbers, all under `below` and none twice."""
-    numbers = _unpacked(bytes_of(source, name), "H")
+    numbers = unpack(bytes_of(source, name), "H")
     if numbers and (max(numbers) >= below or len(set(numbers)) != len(numbers)):
         raise Malformed(f"an exchange message's {name!r} has an invalid or duplicate number")
     return numbers
 
 
 def counts_of(source: Message, name: str, count: int) -> array[int]:
-    numbers = _unpacked(bytes_of(source, name), "I")
+    numbers = unpack(bytes_of(source, name), "I")
     if len(numbers) != count:
         raise Malformed(f"an exchange message's {name!r} has {len(numbers)} counts, not {count}")
     return numbers
 
 
-def _unpacked(data: bytes, kind: str) -> array[int]:
-    numbers: array[int] = array(kind)
-    if len(data) % numbers.itemsize:
-        raise Malformed("a row of packed numbers in an exchange message is cut off")
-    numbers.frombytes(data)
-    if sys.byteorder == "big":
-        numbers.byteswap()
-    return numbers
-
-
 def bitmap(partitions: Iterable[int]) -> bytes:
     """A set of partitions as 32 bytes."""
-    bits = 0
-    for partition in partitions:
-        bits |= 1 << partition
-    return bits.to_bytes(BITMAP_BYTES, "little")
+    return sum(1 << partition for partition in set(partitions)).to_bytes(BITMAP_BYTES, "little")
 
 
 def partitions_of(source: Message, name: str) -> list[int]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from array import array
 from collections import Counter
 from collections.abc import Callable
+from itertools import chain
 from typing import Any
 
 from quorate.consistency.merkle import messages
@@ -33,6 +34,7 @@ from quorate.consistency.merkle.tree import (
     FAN_OUT,
     PAGES,
     PARTITION_LEVEL,
+    children,
     pack,
 )
 from quorate.core.values import codec
@@ -56,34 +58,35 @@ class ExchangeResponder:
 
     def on_request(self, peer: str, request: Message, reply: Reply) -> None:
         """Answer with `reply(body)`, now or after a sync. Raises `UsageError` if malformed."""
-        what = request.get("o")
-        if what == "roots":
-            partitions = messages.partitions_of(request, "parts")
-            roots: dict[str, Any] = messages.map_of(request, "roots", int)
-            self._hashing.then(
-                roots, lambda applied: reply(self._roots(partitions, roots, applied))
-            )
-        elif what == "nodes":
-            reply(self._nodes(request))
-        elif what == "list":
-            self._reply_states(self._list(request), reply)
-        elif what == "pull":
-            self._reply_states(self._pull(request), reply)
-        elif what == "seen":
-            store, key = messages.text_of(request, "store"), messages.text_of(request, "key")
-            reply({"seen": seen_here(self._view, store, key)})
-        elif what == "part":
-            self._part(request, reply)
-        elif what == "sync":
-            self._data.barrier(lambda: reply({}))
-        elif what == "push":
-            self._push(peer, request, reply)
-        else:
-            raise Malformed(f"an exchange message has the unknown operation {str(what)[:40]!r}")
+        match request.get("o"):
+            case "roots":
+                partitions = messages.partitions_of(request, "parts")
+                roots = messages.map_of(request, "roots", int)
+                self._hashing.then(
+                    roots, lambda applied: reply(self._roots(partitions, roots, applied))
+                )
+            case "nodes":
+                reply(self._nodes(request))
+            case "list":
+                self._reply_states(self._list(request), reply)
+            case "pull":
+                self._reply_states(self._pull(request), reply)
+            case "seen":
+                store, key = messages.text_of(request, "store"), messages.text_of(request, "key")
+                reply({"seen": seen_here(self._view, store, key)})
+            case "part":
+                self._part(request, reply)
+            case "sync":
+                self._data.barrier(lambda: reply({}))
+            case "push":
+                self._push(peer, request, reply)
+            case what:
+                raise Malformed(f"an exchange message has the unknown operation {str(what)[:40]!r}")
         self.answered += 1
 
     def _reply_states(self, body: dict[str, Any], reply: Reply) -> None:
         """Reply once the states are on disk, so that no crash lets their dots be reused."""
+        self.keys_sent += len(body["states"])
         if body["states"]:
             self._data.barrier(lambda: reply(body))
         else:
@@ -118,9 +121,8 @@ class ExchangeResponder:
         at: list[int] = []
         own = array("Q")
         for place, partition in enumerate(partitions):
-            for child in range(FAN_OUT):
-                node = partition * FAN_OUT + child
-                if lower[node] != theirs[place * FAN_OUT + child]:
+            for node, their in enumerate(children(theirs, place), partition * FAN_OUT):
+                if lower[node] != their:
                     at.append(node)
                     own += tree.level(BUCKET_LEVEL, node * FAN_OUT, FAN_OUT)
         return {"at": pack(at, "H"), "own": pack(own)}
@@ -144,7 +146,6 @@ class ExchangeResponder:
             upto += 1
             if answer.has_read_enough:
                 break
-        self.keys_sent += len(answer.states)
         return {
             "states": answer.states,
             "upto": upto,
@@ -160,19 +161,15 @@ class ExchangeResponder:
         first = messages.number_of(request, "first", BUCKETS - 1)
         after = messages.key_of(request, "after")
         answer = _Answer(self._view, store)
-        tree, ended = self._view.tree(store), BUCKETS
-        for partition in partitions:
-            for bucket in tree.used_buckets(partition):
-                if bucket < first:
-                    continue
-                since = after if bucket == first else None
-                is_full = answer.has_read_enough and bool(answer.states or answer.long)
-                if is_full or not answer.take(self._view.bucket(store, bucket), set(), since):
-                    ended = bucket
-                    break
-            if ended < BUCKETS:
+        ended = BUCKETS
+        for bucket in chain.from_iterable(map(self._view.tree(store).used_buckets, partitions)):
+            if bucket < first:
+                continue
+            since = after if bucket == first else None
+            is_full = answer.has_read_enough and (answer.states or answer.long)
+            if is_full or not answer.take(self._view.bucket(store, bucket), set(), since):
+                ended = bucket
                 break
-        self.keys_sent += len(answer.states)
         return {
             "states": answer.states,
             "next": ended,
@@ -260,10 +257,7 @@ class _Answer:
                 if len(self.long) >= LONG_KEYS_MAX:
                     return False
                 self.long.append(key)
-                self.after = key
-                continue
-            data = exported(self._data, self._store, key)
-            if data is not None:
+            elif data := exported(self._data, self._store, key):
                 if self.states and self._size + weight(key, data) > STATES_BYTES_MAX:
                     return False
                 self._size += weight(key, data)

@@ -47,7 +47,6 @@ class ListStep:
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
         counts: list[int] = []
         own = array("Q")
-        self._taken, self._keys = [], {}
         scanned_max = whole.scanned_bytes + SCANNED_BYTES_MAX
         for bucket in self._buckets[:LISTED_BUCKETS_MAX]:
             if 8 * len(own) > LISTING_BYTES_MAX or whole.scanned_bytes >= scanned_max:
@@ -85,7 +84,7 @@ class ListStep:
         if upto < len(self._taken):
             steps.append(ListStep(self._store, self._taken[upto:], after=after))
 
-        def absorbed() -> None:
+        def absorbed(steps: list[Step]) -> None:
             same = {e[1] for e in entries if whole.data.export(self._store, e[1]) == e[2]}
             same.update(long)  # sent back after they have been fetched
             lacking = [key for key in wanted if key not in same]
@@ -129,7 +128,7 @@ class PullStep:
         steps: list[Step] = [FetchStep(self._store, key, []) for key in long]
         if next_one < BUCKETS:
             steps.append(PullStep(self._store, self._partitions, next_one, after))
-        absorb(whole, self._store, entries, steps, lambda: then(steps), stop)
+        absorb(whole, self._store, entries, steps, then, stop)
 
 
 class SendStep:

@@ -21,6 +21,7 @@ from hashlib import blake2b
 from typing import Final
 
 from quorate.core.errors import UsageError
+from quorate.core.values.codec import Malformed
 
 BUCKETS: Final = 65_536
 PAGES: Final = 256
@@ -50,14 +51,20 @@ def pack(numbers: Iterable[int], kind: str = "Q") -> bytes:
     return _bytes_of(array(kind, numbers))
 
 
-def unpack(data: bytes) -> array[int]:
-    """Invert `pack`. Raises `UsageError` if the length is not a multiple of 8."""
-    if len(data) % 8:
-        raise UsageError(f"{len(data)} bytes are not a row of 64-bit digests")
-    digests = array("Q", data)
+def unpack(data: bytes, kind: str = "Q") -> array[int]:
+    """Reverse `pack`. Raises `Malformed` if the last number is cut off."""
+    numbers: array[int] = array(kind)
+    if len(data) % numbers.itemsize:
+        raise Malformed(f"{len(data)} bytes are not a row of {8 * numbers.itemsize}-bit numbers")
+    numbers.frombytes(data)
     if _SWAP:
-        digests.byteswap()
-    return digests
+        numbers.byteswap()
+    return numbers
+
+
+def children(level: array[int], node: int) -> array[int]:
+    """Return the digests in `level` of the children of a node one level above it."""
+    return level[node * FAN_OUT : (node + 1) * FAN_OUT]
 
 
 class BucketTree:
@@ -167,19 +174,19 @@ class BucketTree:
         while at >= 0:
             for node in range(at * FAN_OUT, (at + 1) * FAN_OUT):
                 lower[node] = _node(buckets[node * FAN_OUT : (node + 1) * FAN_OUT])
-            partitions[at] = _node(lower[at * FAN_OUT : (at + 1) * FAN_OUT])
+            partitions[at] = _node(children(lower, at))
             touched.add(at // FAN_OUT)
             at = self._stale.find(1, at + 1)
         for node in touched:
-            upper[node] = _node(partitions[node * FAN_OUT : (node + 1) * FAN_OUT])
+            upper[node] = _node(children(partitions, node))
         self._levels[0][0] = _node(upper)
         self._stale = bytearray(PAGES)
         self._roots.clear()
 
 
-def _node(children: array[int]) -> int:
+def _node(digests: array[int]) -> int:
     """Hash a node's children, or return 0 if they are all empty."""
-    packed = _bytes_of(children)
+    packed = _bytes_of(digests)
     if packed.count(0) == len(packed):
         return 0
     return int.from_bytes(blake2b(packed, digest_size=8).digest(), "little")

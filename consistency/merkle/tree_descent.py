@@ -18,6 +18,7 @@ from quorate.consistency.merkle.tree import (
     BUCKETS,
     FAN_OUT,
     PARTITION_LEVEL,
+    children,
     pack,
 )
 from quorate.consistency.replica.states import meet
@@ -30,8 +31,8 @@ class RootsStep:
     what = "roots"
 
     def __init__(self, stores: Sequence[str]) -> None:
-        self._stores = list(stores[: messages.STORES_MAX_STORES])
-        self._rest = list(stores[messages.STORES_MAX_STORES :])
+        self._stores = stores[: messages.STORES_MAX_STORES]
+        self._rest = stores[messages.STORES_MAX_STORES :]
 
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
         roots = {name: whole.tree(name).root_of(whole.partitions) for name in self._stores}
@@ -52,8 +53,9 @@ class RootsStep:
         for store in nodes:
             theirs = messages.digests_of(nodes, store, len(whole.partitions))
             steps += self._differing(whole, store, theirs)
-        new = [name for name in others if name not in whole.others and name not in self._stores]
-        whole.others.update((name, others[name]) for name in new)
+        for name, replicas in others.items():
+            if name not in self._stores:
+                whole.others.setdefault(name, replicas)
         then(steps)
 
     @staticmethod
@@ -90,7 +92,7 @@ class NodesStep:
         lower = whole.tree(self._store).level(LOWER_LEVEL)
         own = array("Q")
         for partition in self._partitions:
-            own += lower[partition * FAN_OUT : (partition + 1) * FAN_OUT]
+            own += children(lower, partition)
         at = pack(self._partitions, "H")
         rest = NodesStep(self._store, self._rest) if self._rest else None
         return {"store": self._store, "at": at, "own": pack(own)}, rest
@@ -98,16 +100,14 @@ class NodesStep:
     def on_answer(self, whole: Round, answer: Message, then: Next, stop: Stop) -> None:
         at = messages.shorts_of(answer, "at", BUCKETS // FAN_OUT)
         theirs = messages.digests_of(answer, "own", len(at) * FAN_OUT)
-        asked = set(self._partitions)
-        if any(node // FAN_OUT not in asked for node in at):
+        if any(node // FAN_OUT not in self._partitions for node in at):
             raise Malformed("an answer names nodes that were not asked for")
         tree = whole.tree(self._store)
         listed: list[int] = []
         push: list[int] = []
         for place, node in enumerate(at):
             ours = tree.level(BUCKET_LEVEL, node * FAN_OUT, FAN_OUT)
-            for child in range(FAN_OUT):
-                their = theirs[place * FAN_OUT + child]
+            for child, their in enumerate(children(theirs, place)):
                 if ours[child] != their:
                     (listed if their else push).append(node * FAN_OUT + child)
         whole.buckets_differing += len(listed) + len(push)
