@@ -26,10 +26,9 @@ KINDS: Final[frozenset[str]] = frozenset(BY_KIND)
 
 def new(kind: str) -> Crdt:
     """Return an empty CRDT. Raises `UnknownType`."""
-    found = BY_KIND.get(kind) if type(kind) is str else None
-    if found is None:
+    if type(kind) is not str or kind not in BY_KIND:
         raise UnknownType(f"unknown CRDT type {kind!r:.60}; use one of {', '.join(sorted(KINDS))}")
-    return found()
+    return BY_KIND[kind]()
 
 
 def decode(wire: Any) -> Crdt:

@@ -178,7 +178,7 @@ class _Counter(DotStore[Entry]):
                 delta.context.add_interval(actor, first - 1, first)
                 return
         entry = (seq, self._sum(op, args, 0), 0, 0)
-        for old in [old for old, held in (entries or {}).items() if held[0] == held[2]]:
+        for old in [old for old, held in (entries or {}).items() if self.is_reset(held)]:
             self.remove_dot(actor, old, delta.context)
         self.put_dot(actor, seq, entry)
         delta.dots[actor] = {seq: entry}
@@ -196,10 +196,9 @@ class _Counter(DotStore[Entry]):
         for actor, spans in other.context.spans.items():
             held, theirs = dots.get(actor, {}), others.get(actor, {})
             if held.keys() != theirs.keys():
-                gone = [at for at in held if at not in theirs and inside(spans, at)]
-                for first in gone:
+                for first in [at for at in held if at not in theirs and inside(spans, at)]:
                     self.drop_dot(actor, first)
-                changed = changed or bool(gone)
+                    changed = True
             for first, entry in theirs.items():
                 mine = held.get(first)
                 if mine is not None:

@@ -11,6 +11,8 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
+from itertools import batched
+from operator import itemgetter
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.crdt.base import Crdt
@@ -112,7 +114,7 @@ class _ChunkBuilder:
             is_known = seen and inside(seen, seq)
             if is_known and (leaf.version_of(payload) is None or (path and leaf.is_reset(payload))):
                 continue
-            if not self._add((path, leaf), actor, seq, payload):
+            if not self._add(path, leaf, actor, seq, payload):
                 end = seq - 1
                 break
         high = spans[-1] if end is None else end
@@ -139,13 +141,12 @@ class _ChunkBuilder:
         for seq, (path, leaf) in _alive(self._counters, actor, low):
             payload = leaf.dots[actor][seq]
             held_back = path and inside(seen, seq) and leaf.is_reset(payload)
-            if held_back and not self._add((path, leaf), actor, seq, payload):
+            if held_back and not self._add(path, leaf, actor, seq, payload):
                 return seq - 1
         return None
 
-    def _add(self, leaf: Leaf, actor: int, seq: int, payload: Any) -> bool:
+    def _add(self, path: Path, store: DotStore[Any], actor: int, seq: int, payload: Any) -> bool:
         """Add a dot, or return False if the portion is full."""
-        path, store = leaf
         cost = _cost(path, payload)
         if not self._dots_left or (self._bytes and self._bytes + cost > self._bytes_max):
             return False
@@ -187,11 +188,8 @@ def _alive(
         if only[1].version_of(held[seqs[0]]) is not None:
             skip = ()
         return ((seq, only) for seq in _within(seqs, without((low, seqs[-1]), skip)))
-    found = [
-        (seq, at) for at, leaf in enumerate(having) for seq in leaf[1].dots[actor] if seq > low
-    ]
-    found.sort()
-    return ((seq, having[at]) for seq, at in found)
+    found = ((seq, leaf) for leaf in having for seq in leaf[1].dots[actor] if seq > low)
+    return sorted(found, key=itemgetter(0))
 
 
 def _like(crdt: Crdt, context: CausalContext) -> Crdt:
@@ -229,7 +227,7 @@ def _size(payload: Any) -> int:
 
 def _within(seqs: list[int], spans: Spans) -> Iterator[int]:
     """Yield those of the ascending `seqs` that lie in `spans`, without visiting the others."""
-    for low, high in zip(spans[::2], spans[1::2], strict=True):
+    for low, high in batched(spans, 2, strict=True):
         for at in range(bisect_right(seqs, low), bisect_right(seqs, high)):
             yield seqs[at]
 

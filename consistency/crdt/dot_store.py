@@ -8,6 +8,7 @@ of the contexts, so merging a delta does not scan a large store.
 from __future__ import annotations
 
 from collections.abc import Mapping, MutableMapping
+from itertools import batched
 from typing import Any, ClassVar, Self
 
 from quorate.consistency.crdt.base import Crdt
@@ -145,23 +146,21 @@ class DotStore[P](Crdt):
             at = spans[actor][-1]
             flat: list[Any] = []
             for seq in sorted(held, reverse=True):
-                flat.append(at - seq)
-                flat.append(pack(held[seq]))
+                flat += at - seq, pack(held[seq])
                 at = seq
-            out.append(names[actor])
-            out.append(flat)
+            out += names[actor], flat
         return out
 
     def load(self, body: list[Any], actors: list[int], depth: int) -> None:
         if len(body) % 2:
             raise Malformed(f"a {self.kind} must consist of pairs of actor and dots")
         before = -1
-        for at in range(0, len(body), 2):
-            actor = named(body[at], actors)
-            if body[at] <= before:
+        for name, dots in batched(body, 2, strict=True):
+            actor = named(name, actors)
+            if name <= before:
                 raise Malformed(f"the actors of a {self.kind} must be ascending")
-            before = body[at]
-            self._load_actor(actor, listed(body[at + 1], "the dots of an actor"))
+            before = name
+            self._load_actor(actor, listed(dots, "the dots of an actor"))
         self.settle()
 
     def _load_actor(self, actor: int, flat: list[Any]) -> None:
@@ -181,15 +180,7 @@ def overlap(held: Mapping[int, Any], spans: Spans, high: int) -> list[int]:
 
     All keys of `held` must be at most `high`.
     """
-    total = 0
-    for at in range(0, len(spans), 2):
-        if spans[at] < high:
-            total += min(spans[at + 1], high) - spans[at]
-    if total >= len(held):
+    cut = [(low, min(last, high)) for low, last in batched(spans, 2, strict=True) if low < high]
+    if sum(last - low for low, last in cut) >= len(held):
         return [seq for seq in held if inside(spans, seq)]
-    return [
-        seq
-        for at in range(0, len(spans), 2)
-        for seq in range(spans[at] + 1, min(spans[at + 1], high) + 1)
-        if seq in held
-    ]
+    return [seq for low, last in cut for seq in range(low + 1, last + 1) if seq in held]

@@ -12,6 +12,7 @@ because a decoded delta that becomes a host's state must encode like a state.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, MutableMapping, Sequence
+from itertools import batched
 from typing import Any, ClassVar, Self
 
 from quorate.consistency.crdt.base import BY_CODE, BY_KIND, Crdt, UnknownType, kind_of_code
@@ -90,10 +91,9 @@ class OrMap(Crdt):
             super().dots_needed(op, args)
             key, name, op, args = args
             _check_key(key)
-            found = BY_KIND.get(name) if type(name) is str else None
-            if found is None:
+            if type(name) is not str or name not in BY_KIND:
                 raise UnknownType(f"unknown CRDT type {name!r:.60} for the key {key!r:.60}")
-            kind = found
+            kind = BY_KIND[name]
         raise LimitExceeded(f"maps can be nested at most {MAP_DEPTH_MAX} deep")
 
     def operate(self, op: str, args: list[Any], actor: int, seq: int, stamp: int) -> Self:
@@ -155,7 +155,7 @@ class OrMap(Crdt):
         else:
             self.touched |= other.touched  # the join of two deltas is still a delta
         if keys is None:
-            keys = [*self.children, *(key for key in other.children if key not in self.children)]
+            keys = dict.fromkeys((*self.children, *other.children))
         changed = False
         for key in keys:
             ours, theirs = self.children.get(key, {}), other.children.get(key, {})
@@ -176,9 +176,7 @@ class OrMap(Crdt):
             for code in sorted(kinds):
                 if not (alive and kinds[code].is_empty()):
                     flat += (key, code, kinds[code].body(names, alive=alive))
-        if alive:
-            return [flat]
-        if self.touched is not None and self.fresh:
+        if not alive and self.touched is not None and self.fresh:
             return [flat, sorted(self.touched - self.children.keys())]
         return [flat]
 
@@ -191,19 +189,19 @@ class OrMap(Crdt):
         if len(flat) % 3:
             raise Malformed("an or_map must consist of triples of key, code and body")
         before = ("", -1)
-        for at in range(0, len(flat), 3):
-            key, code = _key(flat[at]), flat[at + 1]
+        for name, code, child_body in batched(flat, 3, strict=True):
+            key = _key(name)
             made = kind_of_code(code)
             if (key, code) <= before:
                 raise Malformed("the keys of an or_map must be ascending")
             before = (key, code)
             child = made(self.context)
-            child.load(listed(flat[at + 2], "the body of a CRDT"), actors, depth + 1)
+            child.load(listed(child_body, "the body of a CRDT"), actors, depth + 1)
             if child.is_bare():
                 raise Malformed("a key of an or_map holds nothing")
             self.children.setdefault(key, {})[code] = child
         if len(body) == 2:
-            only = [_key(key) for key in listed(body[1], "the keys touched")]
+            only = map(_key, listed(body[1], "the keys touched"))
             self.touched = frozenset((*self.children, *only))
 
 

@@ -16,6 +16,7 @@ A rank or key that is a multiple of 2**32 is written as twice the factor, and an
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from itertools import batched
 from typing import Any, Final
 
 from quorate.consistency.crdt.limits import PATH_LEVELS_MAX, PATH_LEVELS_TOTAL_MAX
@@ -40,7 +41,7 @@ def write_items(
     """Encode the items. `names` maps each actor of the context to its index."""
     actors = {level for place in order for level in place[1::LEVEL]}
     others = sorted(actors - names.keys())
-    index = {**names, **{actor: len(names) + at for at, actor in enumerate(others)}}
+    index = {**names, **{actor: at for at, actor in enumerate(others, len(names))}}
     runs: list[list[Any]] = []
     known: dict[Place, int] = {}
     groups: list[list[Any]] = []
@@ -176,17 +177,16 @@ def _check_total(groups: list[Any], paths: list[Place]) -> None:
 def _read_group(group: list[Any], paths: list[Place]) -> Iterator[tuple[Place, Any]]:
     number: int = group[0]
     path, key, seq = paths[number], 0, 0
-    for at in range(1, len(group), 3):
-        step = group[at]
-        if at == 1:
+    for at, (step, seq_step, item) in enumerate(batched(group[1:], 3, strict=True)):
+        if not at:
             key = _unspaced(step)
         else:
             step = whole(step, "the step of a key", _SPACED_BITS_MAX)
             key += SPACE if step == 0 else 0 if step == SPACE else step
-        seq += whole(group[at + 1], "the step of a seq", 64)
+        seq += whole(seq_step, "the step of a seq", 64)
         # After a merge, any item may start a group or follow any other, and must still decode.
         whole(key, "the key of an item", _SPACED_BITS_MAX - 2)
-        yield (*path, key, natural(seq, "the seq of an item", 1), 0), group[at + 2]
+        yield (*path, key, natural(seq, "the seq of an item", 1), 0), item
 
 
 def _read_cell(item: Any, place: Place, actors: list[int]) -> Iterator[tuple[int, int, int, bytes]]:
@@ -196,9 +196,10 @@ def _read_cell(item: Any, place: Place, actors: list[int]) -> Iterator[tuple[int
     parts = listed(item, "the dots of an item")
     if not parts or len(parts) % 4:
         raise Malformed("the dots of an item must be groups of four numbers")
-    for at in range(0, len(parts), 4):
-        seq, stamp = natural(parts[at + 1], "a seq", 1), natural(parts[at + 2], "a stamp")
-        yield named(parts[at], actors), seq, stamp, value_bytes(parts[at + 3], "an item")
+    for name, seq, stamp, value in batched(parts, 4, strict=True):
+        seq = natural(seq, "a seq", 1)
+        stamp = natural(stamp, "a stamp")
+        yield named(name, actors), seq, stamp, value_bytes(value, "an item")
 
 
 def _unspaced(wire: Any) -> int:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections.abc import Mapping, MutableMapping
 from collections.abc import Sequence as Items
-from typing import Any, ClassVar, Self, cast
+from typing import Any, ClassVar, Self
 
 from quorate.consistency.crdt.dot_store import DotStore
 from quorate.consistency.crdt.limits import (
@@ -89,10 +89,8 @@ class Sequence(DotStore[Item]):
         """Bring `order` up to date with `cells`."""
         order, added, gone = self.order, self._added, self._gone
         if len(added) + len(gone) > _FEW:
-            order = [place for place in order if place not in gone] if gone else order.copy()
-            order += added
-            order.sort()
-            self.order = order
+            kept = [place for place in order if place not in gone] if gone else order
+            self.order = sorted(kept + added)
         else:
             for place in gone:
                 del order[bisect_left(order, place)]
@@ -107,10 +105,9 @@ class Sequence(DotStore[Item]):
         super().dots_needed(op, args)
         if op != "insert":
             return 1
-        items = args[1]
-        if type(items) not in (list, tuple) or not items:
+        if type(args[1]) not in (list, tuple) or not args[1]:
             raise UsageError("sequence.insert takes a list of at least one item")
-        count = len(cast("list[Any]", items))
+        count = len(args[1])
         if count > INSERT_ITEMS_MAX:
             raise LimitExceeded(f"one insert takes at most {INSERT_ITEMS_MAX} items, not {count}")
         return count

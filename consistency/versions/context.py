@@ -30,8 +30,7 @@ def union(a: Spans, b: Spans) -> Spans:
     merged: list[int] = []
     for low, high in sorted(batched(a + b, 2, strict=True)):
         if merged and low <= merged[-1]:
-            if high > merged[-1]:
-                merged[-1] = high
+            merged[-1] = max(high, merged[-1])
         else:
             merged += (low, high)
     return tuple(merged)
@@ -149,8 +148,7 @@ class CausalContext:
                 low = spans[0]
                 out.append([low, spans[1] - low] if low else spans[1])
             else:
-                steps = [b - a for a, b in pairwise(spans)]
-                out.append([spans[0], *steps])
+                out.append([b - a for a, b in pairwise((0, *spans))])
         return out
 
     @classmethod
