@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from quorate.consistency.check import cycles, shrink
 from quorate.consistency.check.graph import Graph
-from quorate.consistency.check.history import History, Operation
+from quorate.consistency.check.history import BY_INVOCATION, History, Operation
 from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.validation import listed, malformed, rows
 from quorate.consistency.check.values import freeze, show
@@ -60,9 +60,7 @@ def check(history: History) -> Verdict:
     Raises `MalformedHistory` for an unknown operation or an element that is appended twice.
     """
     anomalies = _anomalies(history.operations)
-    example: History | None = None
-    if anomalies:
-        example = history.only(_smallest(history.operations, anomalies[0]))
+    example = history.only(_smallest(history.operations, anomalies[0])) if anomalies else None
     return evaluated(
         "append", len(history.operations), anomalies, history=history, counterexample=example
     )
@@ -80,7 +78,8 @@ def _anomalies(operations: Sequence[Operation]) -> list[Anomaly]:
     found += _lost(txns, orders)
     if not clashes:
         graph = _graph(txns, writers, orders)
-        found += cycles.check(graph, [txn.op for txn in txns])
+        cycles.real_time(graph, operations)
+        found += cycles.check(graph, operations)
     return found
 
 
@@ -89,16 +88,14 @@ def _anomalies(operations: Sequence[Operation]) -> list[Anomaly]:
 
 def _take_apart(op: Operation) -> Txn:
     txn = Txn(op)
-    steps, answers = _steps(op)
-    for step, answer in zip(steps, answers, strict=True):
+    for step, answer in zip(*_steps(op), strict=True):
         what, key = step[0], step[1]
-        own = txn.appends.get(key, [])
         if what == "append":
             txn.appends.setdefault(key, []).append(freeze(step[2]))
         elif op.outcome == "ok":
             seen = answer[2] if len(answer) > 2 else None
             items = [] if seen is None else listed(op, seen, "a read must return a list")
-            txn.reads.append(Read(key, tuple(freeze(item) for item in items), tuple(own)))
+            txn.reads.append(Read(key, tuple(map(freeze, items)), tuple(txn.appends.get(key, ()))))
     return txn
 
 
@@ -185,8 +182,7 @@ def _halfway(
 # --- the order of each list -----------------------------------------------------------------------
 
 
-@dataclass(slots=True)
-class Order:
+class Order(NamedTuple):
     """The longest observed list of a key, and the operation that read it."""
 
     elements: tuple[Element, ...]
@@ -212,22 +208,20 @@ def _orders(txns: Sequence[Txn]) -> tuple[dict[Any, Order], list[Anomaly]]:
 
 def _lost(txns: Sequence[Txn], orders: dict[Any, Order]) -> Iterator[Anomaly]:
     """Find acknowledged elements that no read contains, although a read began later."""
-    places = {key: {e: n for n, e in enumerate(o.elements)} for key, o in orders.items()}
-    latest: dict[Any, Read] = {}
-    readers: dict[Any, Operation] = {}
+    observed = {key: set(order.elements) for key, order in orders.items()}
+    latest: dict[Any, Order] = {}
     for txn in txns:
-        for read in txn.reads:
-            if read.key not in readers or txn.op.invoked > readers[read.key].invoked:
-                latest[read.key], readers[read.key] = read, txn.op
+        for key, elements, _ in txn.reads:
+            if key not in latest or txn.op.invoked > latest[key].reader.invoked:
+                latest[key] = Order(elements, txn.op)
     for txn in txns:
         if txn.op.outcome != "ok":
             continue
         for key, elements in txn.appends.items():
-            reader = readers.get(key)
-            if reader is None or reader.invoked <= txn.op.ended:
+            if key not in latest or (reader := latest[key].reader).invoked <= txn.op.ended:
                 continue
             for element in elements:
-                if element in places[key] or element in latest[key].elements:
+                if element in observed[key] or element in latest[key].elements:
                     continue
                 text = (
                     f"{show(element)} was acknowledged by {cite(txn.op)} and is in no list of "
@@ -245,16 +239,15 @@ def _graph(txns: list[Txn], writers: dict[Name, int], orders: dict[Any, Order]) 
     Each key gets an extra node, numbered from `len(txns)`. It follows the last observed element and
     represents the acknowledged appends that were never observed.
     """
-    spare = {key: len(txns) + number for number, key in enumerate(orders)}
+    spare = {key: number for number, key in enumerate(orders, len(txns))}
     graph = Graph(len(txns) + len(spare))
     unseen = _unseen(txns, orders)
     for key, order in orders.items():
-        chain = [writers.get((key, element)) for element in order.elements]
-        for n, (one, other) in enumerate(pairwise(chain)):
-            if one is not None and other is not None:
-                why = f"appended {show(order.elements[n + 1])} after {show(order.elements[n])}"
-                graph.add(one, other, "ww", f"{why} of {key!r}")
-        last = chain[-1] if chain else None
+        for earlier, later in pairwise(order.elements):
+            if (key, earlier) in writers and (key, later) in writers:
+                why = f"appended {show(later)} after {show(earlier)} of {key!r}"
+                graph.add(writers[key, earlier], writers[key, later], "ww", why)
+        last = writers.get((key, order.elements[-1])) if order.elements else None
         if last is not None and last not in unseen[key]:
             graph.add(last, spare[key], "ww", f"unobserved appends to {key!r} come later")
         for number in unseen[key]:
@@ -267,7 +260,6 @@ def _graph(txns: list[Txn], writers: dict[Name, int], orders: dict[Any, Order]) 
             mine = number in unseen[read.key]
             for target in unseen[read.key] if mine else (spare[read.key],):
                 graph.add(number, target, "rw", f"did not see the rest of {read.key!r}")
-    cycles.real_time(graph, [txn.op for txn in txns])
     return graph
 
 
@@ -279,7 +271,7 @@ def _unseen(txns: list[Txn], orders: dict[Any, Order]) -> dict[Any, list[int]]:
         if txn.op.outcome != "ok":
             continue
         for key, elements in txn.appends.items():
-            if key in seen and any(element not in seen[key] for element in elements):
+            if key in seen and not seen[key].issuperset(elements):
                 unseen[key].append(number)
     return unseen
 
@@ -308,11 +300,11 @@ def _smallest(operations: Sequence[Operation], anomaly: Anomaly) -> list[Operati
 
     if anomaly.kind == "phantom-element":
         return list(anomaly.operations)
-    orders, _ = _orders([_take_apart(op) for op in operations])
+    orders, _ = _orders(list(map(_take_apart, operations)))
     keys = {key for op in anomaly.operations for key in _take_apart(op).touched()}
     witnesses = {orders[key].reader for key in keys if key in orders}
     for some in (set(anomaly.operations) | witnesses, set(operations[:PROJECTED_OPERATIONS_MAX])):
-        start = sorted(some, key=lambda op: op.invoked)
+        start = sorted(some, key=BY_INVOCATION)
         if fails(start):
             return project(shrink.minimise(start, fails, shrink.ShrinkBudget(TRIES_MAX)))
     return list(anomaly.operations)
@@ -320,7 +312,7 @@ def _smallest(operations: Sequence[Operation], anomaly: Anomaly) -> list[Operati
 
 def project(operations: Sequence[Operation]) -> list[Operation]:
     """Restrict the results of these operations to the elements that they appended."""
-    txns = [_take_apart(op) for op in operations]
+    txns = map(_take_apart, operations)
     names = {(key, e) for txn in txns for key, elements in txn.appends.items() for e in elements}
     kept: list[Operation] = []
     for op in operations:

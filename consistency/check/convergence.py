@@ -17,12 +17,12 @@ of an element that its host had already returned. For counters, see `sets_and_co
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from quorate.consistency.check import sets_and_counters
-from quorate.consistency.check.history import History, Key, Operation
+from quorate.consistency.check.history import NEVER, History, Key, Operation
 from quorate.consistency.check.register_convergence import (
     check_feed,
     check_register,
@@ -38,7 +38,7 @@ from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 ADDS = ("add", "insert", "append")
 COUNTS = ("increment", "decrement")
 UPDATES = (*ADDS, "remove", *COUNTS, "write", "assign", "enable", "disable", "update")
-READS = ("read", "final", "digest", "conflicts")
+KNOWN = (*UPDATES, "read", "final", "digest", "conflicts")
 
 
 @dataclass(slots=True)
@@ -91,10 +91,8 @@ def _collect(history: History) -> tuple[dict[Key, KeyHistory], list[Operation]]:
     keys: dict[Key, KeyHistory] = {}
     feeds: list[Operation] = []
     for op in history.operations:
-        if op.f not in UPDATES and op.f not in READS:
-            raise malformed(
-                op, f"the crdt model supports {', '.join((*UPDATES, *READS))}, not {op.f!r}"
-            )
+        if op.f not in KNOWN:
+            raise malformed(op, f"the crdt model supports {', '.join(KNOWN)}, not {op.f!r}")
         one = keys.setdefault(op.key, KeyHistory(op.key))
         if op.f in UPDATES:
             one.updates.append(op)
@@ -112,10 +110,8 @@ def _collect(history: History) -> tuple[dict[Key, KeyHistory], list[Operation]]:
 
 def _diverged(one: KeyHistory) -> Iterator[Anomaly]:
     """Compare the replicas. Sets and siblings are compared regardless of order."""
-    unordered = bool(one.words & {"add", "remove", "assign"}) and not one.words & {
-        "insert",
-        "append",
-    }
+    is_sequence = one.words & {"insert", "append"}
+    unordered = not is_sequence and not one.words.isdisjoint(("add", "remove", "assign"))
     for reads in (one.finals, one.digests):
         for read in reads[1:]:
             if not _same(reads[0].result, read.result, unordered=unordered):
@@ -158,7 +154,10 @@ def _collection(one: KeyHistory, *, remove_wins: bool) -> Iterator[Anomaly]:
         for element, times in shown.items():
             mine, gone = adds.get(element, []), removes.get(element, [])
             yield from _extra(read, element, times, mine)
-            if mine and _all_removed(mine, gone, knows.certainly, remove_wins=remove_wins):
+            done = [op for op in gone if op.outcome == "ok"]
+            if mine and all(
+                any(remove_wins or knows.certainly(op, add) for op in done) for add in mine
+            ):
                 text = (
                     f"{cite(read)} shows {show(read.result)}, though {cite(gone[-1])} had observed "
                     f"every add of {show(mine[0].value)}"
@@ -184,19 +183,6 @@ def _extra(
     return []
 
 
-def _all_removed(
-    adds: Sequence[Operation],
-    removes: Sequence[Operation],
-    knows: Callable[[Operation, Operation], bool],
-    *,
-    remove_wins: bool,
-) -> bool:
-    done = [op for op in removes if op.outcome == "ok"]
-    if remove_wins:
-        return bool(done)
-    return all(any(knows(remove, add) for remove in done) for add in adds)
-
-
 def _survivor(
     adds: Sequence[Operation], removes: Sequence[Operation], *, remove_wins: bool
 ) -> Operation | None:
@@ -220,22 +206,21 @@ class _Knowledge:
 
     def __init__(self, one: KeyHistory, adds: dict[Hashable, list[Operation]]) -> None:
         self._adds = adds
-        self._shown: dict[tuple[str, Hashable], int] = {}
+        self._shown: dict[tuple[str | None, Hashable], int] = {}
         """The position at which each host first returned each element."""
         for read in one.reads:
             if read.host is not None:
-                for element in {freeze(e) for e in elements(read)}:
+                for element in map(freeze, elements(read)):
                     at = (read.host, element)
-                    self._shown[at] = min(read.ended, self._shown.get(at, read.ended))
+                    self._shown[at] = min(read.ended, self._shown.get(at, NEVER))
 
     def certainly(self, remove: Operation, add: Operation) -> bool:
         if add.dot is not None and remove.versions is not None:
             return saw(remove, add)
         element = freeze(add.value)
-        if remove.host is not None and len(self._adds[element]) == 1:
-            shown = self._shown.get((remove.host, element))
-            if shown is not None and shown < remove.invoked:
-                return True
+        is_shown = self._shown.get((remove.host, element), NEVER) < remove.invoked
+        if is_shown and len(self._adds[element]) == 1:
+            return True
         if add.outcome != "ok" or add.ended > remove.invoked:
             return False
         return (remove.host is not None and remove.host == add.host) or (

@@ -34,13 +34,11 @@ def check(graph: Graph, operations: Sequence[Operation]) -> list[Anomaly]:
         (SEEN | TIMED, True, "G-single-realtime"),
         (ALL | TIMED, False, "G2-realtime"),
     ):
-        wanted = kinds | {"rw"} if single else kinds
-        for component in graph.components(frozenset(wanted)):
-            if reported & set(component):
-                continue
-            cycle = _cycle(graph, set(component), kinds, single=single)
-            if cycle is not None:
-                reported |= set(component)
+        for component in graph.components(kinds | {"rw"} if single else kinds):
+            if not reported & component and (
+                cycle := _cycle(graph, component, kinds, single=single)
+            ):
+                reported |= component
                 found.append(_anomaly(name, cycle, operations))
     return found
 
@@ -50,16 +48,10 @@ def _cycle(
 ) -> list[Edge] | None:
     """A short cycle in the component: with `single`, of one `rw` edge and otherwise `kinds`."""
     rare = "rw" if single or "rw" in kinds else "wr" if "wr" in kinds else "ww"
-    if not single and not any(
-        edge.kind == rare for node in inside for edge in graph.edges[node] if edge.target in inside
-    ):
+    edges = [edge for node in sorted(inside) for edge in graph.edges[node] if edge.target in inside]
+    if not single and all(edge.kind != rare for edge in edges):
         rare = "rt" if "rt" in kinds else "ww"
-    firsts = (
-        edge
-        for node in sorted(inside)
-        for edge in graph.edges[node]
-        if edge.kind == rare and edge.target in inside
-    )
+    firsts = (edge for edge in edges if edge.kind == rare)
     return graph.cycle(
         firsts, lambda edge: edge.kind in kinds and edge.target in inside, CYCLES_TRIED_MAX
     )
@@ -67,7 +59,7 @@ def _cycle(
 
 def _anomaly(name: str, cycle: list[Edge], operations: Sequence[Operation]) -> Anomaly:
     nodes = [edge.source for edge in cycle if edge.source < len(operations)]
-    labels = {node: f"T{number + 1}" for number, node in enumerate(nodes)}
+    labels = {node: f"T{number}" for number, node in enumerate(nodes, 1)}
     parts: list[str] = []
     for edge in cycle:
         source = labels.get(edge.source, "(the unseen)")
@@ -88,11 +80,10 @@ def real_time(graph: Graph, operations: Sequence[Operation]) -> None:
     events += [(op.ended, 1, n) for n, op in enumerate(operations) if op.outcome == "ok"]
     frontier: dict[int, int] = {}
     for position, kind, number in sorted(events):
-        if kind == 0:
-            if operations[number].outcome != "fail":
-                for before in frontier:
-                    graph.add(before, number, "rt", "ended before it began")
-            continue
-        invoked = operations[number].invoked
-        frontier = {n: ended for n, ended in frontier.items() if ended > invoked}
-        frontier[number] = position
+        op = operations[number]
+        if kind:
+            frontier = {n: ended for n, ended in frontier.items() if ended > op.invoked}
+            frontier[number] = position
+        elif op.outcome != "fail":
+            for before in frontier:
+                graph.add(before, number, "rt", "ended before it began")

@@ -6,7 +6,7 @@ Strongly connected components use an iterative form of Tarjan 1972.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -32,57 +32,33 @@ class Graph:
         if source != target:
             self.edges[source].append(Edge(source, target, kind, why))
 
-    def components(self, kinds: frozenset[str]) -> list[list[int]]:
+    def components(self, kinds: frozenset[str]) -> Iterator[set[int]]:
         """Strongly connected components of more than one node, over edges of `kinds`."""
-        count = len(self.edges)
-        index = [0] * count
-        low = [0] * count
-        waiting: list[int] = []
-        on_stack = [False] * count
-        found: list[list[int]] = []
-        number = 0
-        for start in range(count):
-            if index[start]:
-                continue
-            work: list[tuple[int, int]] = [(start, 0)]
+        index: dict[int, int] = {}
+        low: dict[int, int] = {}  # only for nodes without a component, in the order of their visits
+        for start, edges in enumerate(self.edges):
+            work = [] if start in index else [(start, iter(edges))]
             while work:
-                node, at = work.pop()
-                if at == 0:
-                    number += 1
-                    index[node] = low[node] = number
-                    waiting.append(node)
-                    on_stack[node] = True
-                edges = self.edges[node]
-                while at < len(edges):
-                    edge = edges[at]
-                    at += 1
-                    if edge.kind not in kinds:
-                        continue
-                    if not index[edge.target]:
-                        work.append((node, at))
-                        work.append((edge.target, 0))
+                node, unfollowed = work[-1]
+                if node not in index:
+                    index[node] = low[node] = len(index)
+                for _, target, kind, _ in unfollowed:
+                    if kind in kinds and target not in index:
+                        work.append((target, iter(self.edges[target])))
                         break
-                    if on_stack[edge.target]:
-                        low[node] = min(low[node], index[edge.target])
+                    if kind in kinds and target in low:
+                        low[node] = min(low[node], index[target])
                 else:
-                    if low[node] == index[node]:
-                        self._close(node, waiting, on_stack, found)
-                    if work:
+                    work.pop()
+                    if low[node] < index[node]:
                         above = work[-1][0]
                         low[above] = min(low[above], low[node])
-        return found
-
-    @staticmethod
-    def _close(node: int, waiting: list[int], on_stack: list[bool], found: list[list[int]]) -> None:
-        component: list[int] = []
-        while True:
-            last = waiting.pop()
-            on_stack[last] = False
-            component.append(last)
-            if last == node:
-                break
-        if len(component) > 1:
-            found.append(component)
+                        continue
+                    component: set[int] = set()
+                    while node in low:
+                        component.add(low.popitem()[0])
+                    if len(component) > 1:
+                        yield component
 
     def path(self, source: int, target: int, allowed: Callable[[Edge], bool]) -> list[Edge] | None:
         """A shortest path over allowed edges, or None."""
@@ -115,10 +91,9 @@ class Graph:
 
 def _walk(came: dict[int, Edge | None], target: int) -> list[Edge]:
     path: list[Edge] = []
-    edge = came[target]
-    while edge is not None:
+    while edge := came[target]:
         path.append(edge)
-        edge = came[edge.source]
+        target = edge.source
     return path[::-1]
 
 

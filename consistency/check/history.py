@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
+from operator import attrgetter
 from typing import Any, Literal
 
 from quorate.consistency.check.values import Actor, Versions
@@ -24,6 +25,8 @@ Unit = Literal["ns", "s"]
 Witness = tuple[int, ...]
 """(term, index) of the log, or (term, index, place within the entry)."""
 
+BY_INVOCATION = attrgetter("invoked")
+"""The sort key of operations."""
 NEVER = 1 << 62
 """The end position of an operation with an unknown outcome. It is after all events."""
 
@@ -109,7 +112,7 @@ class History:
 
     def only(self, operations: Iterable[Operation]) -> History:
         """Return a history with only these operations."""
-        return History(sorted(operations, key=lambda op: op.invoked), self.unit)
+        return History(sorted(operations, key=BY_INVOCATION), self.unit)
 
 
 def pair(events: Iterable[Event]) -> History:
@@ -129,10 +132,10 @@ def pair(events: Iterable[Event]) -> History:
     open_: dict[Process, Operation] = {}
     last: Event | None = None
     for position, event in enumerate(events):
-        last = _check_time(event, last, position)
+        _check_time(event, last or event, position)
+        last = event
         if event.type == "invoke":
-            running = open_.get(event.process)
-            if running is not None:
+            if running := open_.get(event.process):
                 raise MalformedHistory(
                     f"{_where(event, position)}: process {event.process!r} invokes "
                     f"{event.f!r} while its {running.f!r} of {running.where} is in flight: give "
@@ -151,9 +154,7 @@ def _where(event: Event, position: int) -> str:
     return f"line {event.line}" if event.line else f"event {position + 1}"
 
 
-def _check_time(event: Event, last: Event | None, position: int) -> Event:
-    if last is None:
-        return event
+def _check_time(event: Event, last: Event, position: int) -> None:
     if isinstance(event.time, float) != isinstance(last.time, float):
         raise MalformedHistory(
             f"{_where(event, position)}: time {event.time} after {last.time}: integers are "
@@ -164,7 +165,6 @@ def _check_time(event: Event, last: Event | None, position: int) -> Event:
             f"{_where(event, position)}: time goes back from {last.time} to {event.time}: record "
             f"with one monotonic clock, or sort the events of several recorders with `merge`"
         )
-    return event
 
 
 def _begin(event: Event, number: int, position: int) -> Operation:
@@ -274,8 +274,7 @@ class Recorder:
         return iter(self.events)
 
     def _add(self, type_: Type, process: Process, **fields: Any) -> None:
-        now = self._now()
-        time: Time = int(now) if self._unit == "ns" else float(now)
+        time = (int if self._unit == "ns" else float)(self._now())
         event = Event(type_, process, time, **fields)
         self.events.append(event)
         if self._sink is not None:
@@ -360,12 +359,10 @@ class Recorder:
 
 def cut(operations: Iterable[Operation], position: int) -> list[Operation]:
     """Return the history before `position`. Operations that were in flight become unknown."""
-    kept: list[Operation] = []
-    for operation in operations:
-        if operation.invoked >= position:
-            continue
-        if operation.ended >= position and operation.ended != NEVER:
-            kept.append(replace(operation, outcome="unknown", result=None, ended=NEVER, end=None))
-        else:
-            kept.append(operation)
-    return kept
+    return [
+        replace(op, outcome="unknown", result=None, ended=NEVER, end=None)
+        if position <= op.ended != NEVER
+        else op
+        for op in operations
+        if op.invoked < position
+    ]

@@ -15,7 +15,7 @@ is 0 for a missing key and increases by 1 with each put. A missing result is not
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 from typing import Any
 
 from quorate.consistency.check.graph import root_of
@@ -107,51 +107,35 @@ class KeyValue:
 
     def compile(self, operations: Sequence[Operation]) -> Compiled:
         slots = _slots(operations)
-        kept = [op for op in operations if op.outcome != "fail"]
-        codes = [_code(op, slots) for op in kept]
-        useful = _useful(kept, codes)
-        reads = [all(do[0] == "get" for do in _steps(codes[i])) for i in useful]
+        useful = _useful(_codes(operations, slots))
+        codes = list(useful.values())
         return Compiled(
-            [kept[i] for i in useful],
-            [codes[i] for i in useful],
-            reads,
-            (None,) * len(slots),
-            step,
+            list(useful), codes, list(map(_only_reads, codes)), (None,) * len(slots), step
         )
 
     def signs(self, operations: Sequence[Operation]) -> tuple[list[Anomaly], bool]:
         """Find reads of values that no operation tried to write."""
-        attempted: set[Hashable] = {None}
-        codes: list[tuple[Operation, KvCode]] = []
-        slots = _slots(operations)
-        for op in operations:
-            if op.outcome != "fail":
-                codes.append((op, code := _code(op, slots)))
-                attempted.update(do[2] for do in _steps(code) if do[0] == "put")
-        found: list[Anomaly] = []
-        for op, code in codes:
-            for do in _steps(code):
-                if do[0] == "get" and do[3] != ANY and do[3] not in attempted:
-                    text = f"{op.where} saw a value that nobody wrote"
-                    found.append(Anomaly("phantom-value", text, (op,)))
-        return found, False
+        codes = _codes(operations, _slots(operations))
+        written = {do[2] for code in codes.values() for do in _steps(code) if do[0] == "put"}
+        return [
+            Anomaly("phantom-value", f"{op.where} saw a value that nobody wrote", (op,))
+            for op, code in codes.items()
+            for what, _, _, seen in _steps(code)
+            if what == "get" and seen not in (ANY, None) and seen not in written
+        ], False
 
     def removable(self, operations: Sequence[Operation]) -> Rounds:
         """Offer reads for removal, then unobserved writes if the history is `_plain`."""
-        compiled = self.compile(operations)
-        used = {op.id for op in compiled.operations}
-        reads = [op for op, r in zip(compiled.operations, compiled.reads, strict=True) if r]
-        first = [[op] for op in operations if op.id not in used] + [[op] for op in reads]
-        codes = compiled.codes
-        if not _plain(codes):
+        codes = _useful(_codes(operations, _slots(operations)))
+        unused = [[op] for op in operations if op not in codes]
+        first = unused + [[op] for op, code in codes.items() if _only_reads(code)]
+        if not _plain(codes.values()):
             return [first]
-        seen = _seen(codes)
-        blind = [
-            [op]
-            for op, code in zip(compiled.operations, codes, strict=True)
-            if not code[0] and _blind(code, seen) and op.id not in {o.id for o in reads}
+        seen = _seen(codes.values())
+        return [
+            first,
+            [[op] for op, code in codes.items() if _blind(code, seen) and not _only_reads(code)],
         ]
-        return [first, blind]
 
 
 def _named(keys: list[Any]) -> str:
@@ -163,22 +147,26 @@ def _steps(code: KvCode) -> tuple[Do, ...]:
     return code[1] + code[2]
 
 
-def _useful(operations: list[Operation], codes: list[KvCode]) -> list[int]:
+def _only_reads(code: KvCode) -> bool:
+    return all(do[0] == "get" for do in _steps(code))
+
+
+def _codes(operations: Sequence[Operation], slots: dict[Any, int]) -> dict[Operation, KvCode]:
+    return {op: _code(op, slots) for op in operations if op.outcome != "fail"}
+
+
+def _useful(codes: dict[Operation, KvCode]) -> dict[Operation, KvCode]:
     """Omit unknown operations that cannot affect the result: reads and unobserved writes."""
-    plain = _plain(codes)
-    seen = _seen(codes) if plain else set[tuple[int, Hashable]]()
-    useful: list[int] = []
-    for i, (op, code) in enumerate(zip(operations, codes, strict=True)):
-        if op.ended == NEVER:
-            if all(do[0] == "get" for do in _steps(code)):
-                continue
-            if plain and not code[0] and _blind(code, seen):
-                continue
-        useful.append(i)
-    return useful
+    plain = _plain(codes.values())
+    seen = _seen(codes.values())
+    return {
+        op: code
+        for op, code in codes.items()
+        if op.ended != NEVER or not (_only_reads(code) or (plain and _blind(code, seen)))
+    }
 
 
-def _plain(codes: Sequence[KvCode]) -> bool:
+def _plain(codes: Iterable[KvCode]) -> bool:
     """Return whether omitting an unobserved put cannot change any result.
 
     That requires that nothing tests versions, existence or inequality, and that every compare held.
@@ -188,24 +176,25 @@ def _plain(codes: Sequence[KvCode]) -> bool:
             return False
         if compares and held is not True:
             return False
-        if any(what != "get" and expected != ANY for what, _, _, expected in (*then, *otherwise)):
+        if any(what != "get" and expected != ANY for what, _, _, expected in then + otherwise):
             return False
     return True
 
 
-def _seen(codes: Sequence[KvCode]) -> set[tuple[int, Hashable]]:
+def _seen(codes: Iterable[KvCode]) -> set[tuple[int, Hashable]]:
     seen: set[tuple[int, Hashable]] = set()
     for compares, then, otherwise, _ in codes:
         seen.update((at, operand) for at, _, _, operand in compares)
-        seen.update(
-            (at, expected) for what, at, _, expected in (*then, *otherwise) if what == "get"
-        )
+        seen.update((at, expected) for what, at, _, expected in then + otherwise if what == "get")
     return seen
 
 
 def _blind(code: KvCode, seen: set[tuple[int, Hashable]]) -> bool:
     """Return whether the operation only puts values that were never observed."""
-    return all(what == "put" and (at, value) not in seen for what, at, value, _ in code[1])
+    compares, then, _, _ = code
+    return not compares and all(
+        what == "put" and (at, value) not in seen for what, at, value, _ in then
+    )
 
 
 # --- parsing --------------------------------------------------------------------------------------
@@ -218,7 +207,7 @@ def keys_of(op: Operation) -> list[Any]:
     if op.f != "txn":
         raise malformed(op, f"the kv model supports get, put, delete, cas and txn, not {op.f!r}")
     compares, then, otherwise = _branches(op)
-    keys = [compare[0] for compare in compares] + [do[1] for do in (*then, *otherwise)]
+    keys = [compare[0] for compare in compares] + [do[1] for do in then + otherwise]
     return list(dict.fromkeys(keys))
 
 
@@ -237,7 +226,7 @@ def _branches(op: Operation) -> tuple[list[list[Any]], list[list[Any]], list[lis
     wanted = "an operation is put, get or delete with its key"
     then = rows(op, body.get("then", []), wanted, key_at=1)
     otherwise = rows(op, body.get("else", []), wanted, key_at=1)
-    for do in (*then, *otherwise):
+    for do in then + otherwise:
         if do[0] not in ("put", "get", "delete") or len(do) != (3 if do[0] == "put" else 2):
             raise malformed(op, f"{wanted}, not {show(do)}")
     return compares, then, otherwise
@@ -250,9 +239,9 @@ def _slots(operations: Sequence[Operation]) -> dict[Any, int]:
 
 
 def _code(op: Operation, slots: dict[Any, int]) -> KvCode:
-    answered = op.outcome == "ok"
     if op.f == "txn":
         return _txn_code(op, slots)
+    answered = op.outcome == "ok"
     at = slots[op.key]
     if op.f == "cas":
         expected, new = pair(op, op.value, "cas takes [expected, new]")

@@ -12,9 +12,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 
 from quorate.consistency.check import reported_order, shrink
-from quorate.consistency.check.history import NEVER, History, Operation, cut
+from quorate.consistency.check.history import BY_INVOCATION, NEVER, History, Operation, cut
 from quorate.consistency.check.model import Compiled, Model
 from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
@@ -88,9 +89,8 @@ def _lying(model: Model, operations: Sequence[Operation]) -> list[Operation]:
 
     def fails(kept: Sequence[Operation]) -> bool:
         compiled = model.compile(kept)
-        if reported_order.check(compiled, SHRINK_STEPS_MAX).word != "wrong":
-            return False
-        return compiled.search(SHRINK_STEPS_MAX).linearizable is True
+        is_wrong = reported_order.check(compiled, SHRINK_STEPS_MAX).word == "wrong"
+        return is_wrong and compiled.search(SHRINK_STEPS_MAX).linearizable is True
 
     if not fails(operations):
         return list(operations)
@@ -126,8 +126,7 @@ def smallest(model: Model, operations: Sequence[Operation]) -> list[Operation]:
     if not refutes(model, kept):
         return list(operations)
     for number in range(len(model.removable(kept)) * ROUNDS_MAX):
-        rounds = model.removable(kept)
-        if rounds:
+        if rounds := model.removable(kept):
             kept = _without(model, kept, rounds[number % len(rounds)], tries)
     return kept
 
@@ -139,10 +138,10 @@ def _without(
     tries: shrink.ShrinkBudget,
 ) -> list[Operation]:
     """Remove as many groups as possible while the history remains non-linearizable."""
-    grouped = {op.id for group in groups for op in group}
-    fixed = [op for op in operations if op.id not in grouped]
+    grouped = set(chain(*groups))
+    fixed = [op for op in operations if op not in grouped]
 
     def with_(kept: Sequence[list[Operation]]) -> list[Operation]:
-        return sorted([*fixed, *(op for g in kept for op in g)], key=lambda op: op.invoked)
+        return sorted(chain(fixed, *kept), key=BY_INVOCATION)
 
     return with_(shrink.minimise(groups, lambda kept: refutes(model, with_(kept)), tries))

@@ -9,10 +9,11 @@ running.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
-from quorate.consistency.check.history import History, Operation
+from quorate.consistency.check.history import BY_INVOCATION, History, Operation
 from quorate.consistency.check.sets_and_counters import by_key
 from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.validation import malformed
@@ -24,20 +25,17 @@ def check(history: History) -> Verdict:
     """Check every lock. Raises `MalformedHistory` for a token that is not an int."""
     found: list[Anomaly] = []
     for ops in by_key(history, ("acquire", "release", "effect"), "lock").values():
-        grants = [op for op in ops if op.f == "acquire" and _granted(op)]
+        acquires = [op for op in ops if op.f == "acquire"]
+        grants = [op for op in acquires if op.outcome == "ok" and op.result is not None]
         effects = [op for op in ops if op.f == "effect" and op.outcome == "ok"]
-        tokens = {op.id: _token(op) for op in [*grants, *effects]}
-        lost = [op for op in ops if op.f == "acquire" and op.outcome == "unknown"]
+        tokens = {op: _token(op) for op in grants + effects}
+        lost = [op for op in acquires if op.outcome == "unknown"]
         found += _twice(grants, tokens)
         found += _grows(grants, tokens, "non-monotonic-token", strictly=True)
         found += _grows(effects, tokens, "fenced-effect-accepted", strictly=False)
         found += _log_order(effects, tokens)
         found += _ungranted(effects, grants, lost, tokens)
     return evaluated("locks", len(history.operations), found, history=history)
-
-
-def _granted(op: Operation) -> bool:
-    return op.outcome == "ok" and op.result is not None
 
 
 def _token(op: Operation) -> int:
@@ -47,41 +45,40 @@ def _token(op: Operation) -> int:
     return token
 
 
-def _twice(grants: Sequence[Operation], tokens: dict[int, int]) -> Iterator[Anomaly]:
+def _twice(grants: Sequence[Operation], tokens: dict[Operation, int]) -> Iterator[Anomaly]:
     first: dict[int, Operation] = {}
     for op in grants:
-        other = first.setdefault(tokens[op.id], op)
+        other = first.setdefault(tokens[op], op)
         if other is not op:
             text = f"{cite(other)} and {cite(op)} have the same token"
             yield Anomaly("duplicate-token", text, (other, op))
 
 
 def _grows(
-    ops: Sequence[Operation], tokens: dict[int, int], kind: str, *, strictly: bool
+    ops: Sequence[Operation], tokens: dict[Operation, int], kind: str, *, strictly: bool
 ) -> Iterator[Anomaly]:
     """Check that tokens increase in real-time order, strictly or not."""
-    by_end = sorted(ops, key=lambda op: op.ended)
-    ended = 0
+    by_end = deque(sorted(ops, key=lambda op: op.ended))
     highest: Operation | None = None
-    for op in sorted(ops, key=lambda op: op.invoked):
-        while ended < len(by_end) and by_end[ended].ended < op.invoked:
-            if highest is None or tokens[by_end[ended].id] > tokens[highest.id]:
-                highest = by_end[ended]
-            ended += 1
+    for op in sorted(ops, key=BY_INVOCATION):
+        while by_end and by_end[0].ended < op.invoked:
+            ended = by_end.popleft()
+            if highest is None or tokens[ended] > tokens[highest]:
+                highest = ended
         if highest is None:
             continue
-        mine, before = tokens[op.id], tokens[highest.id]
+        mine, before = tokens[op], tokens[highest]
         if mine < before or (strictly and mine == before):
             text = f"{cite(op)} has token {mine}, but the earlier {cite(highest)} had {before}"
             yield Anomaly(kind, text, (highest, op))
 
 
-def _log_order(effects: Sequence[Operation], tokens: dict[int, int]) -> Iterator[Anomaly]:
+def _log_order(effects: Sequence[Operation], tokens: dict[Operation, int]) -> Iterator[Anomaly]:
     """Check that tokens never decrease in the resource's witness order."""
     placed = [(op.witness[1:], op) for op in effects if op.witness is not None]
     placed.sort(key=lambda pair: pair[0])
     for (_, one), (_, other) in pairwise(placed):
-        if tokens[other.id] < tokens[one.id]:
+        if tokens[other] < tokens[one]:
             text = f"{cite(other)} was accepted after {cite(one)}, with a lower token"
             yield Anomaly("fenced-effect-accepted", text, (one, other))
 
@@ -90,12 +87,12 @@ def _ungranted(
     effects: Sequence[Operation],
     grants: Sequence[Operation],
     lost: Sequence[Operation],
-    tokens: dict[int, int],
+    tokens: dict[Operation, int],
 ) -> Iterator[Anomaly]:
     """Check that each used token was granted, or may belong to a grant with an unknown outcome."""
-    granted = {tokens[op.id]: op for op in grants}
+    granted = {tokens[op]: op for op in grants}
     for op in effects:
-        grant = granted.get(tokens[op.id])
+        grant = granted.get(tokens[op])
         if grant is None and any(other.invoked < op.ended for other in lost):
             continue
         if grant is None or grant.invoked > op.ended:

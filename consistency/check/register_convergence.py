@@ -18,10 +18,8 @@ from quorate.consistency.check.verdict import Anomaly
 
 def replaced(op: Operation, writes: Sequence[Operation]) -> Operation | None:
     """An acknowledged write that had seen `op`."""
-    for other in writes:
-        if other is not op and other.outcome == "ok" and saw(other, op):
-            return other
-    return None
+    others = (other for other in writes if other is not op and other.outcome == "ok")
+    return next((other for other in others if saw(other, op)), None)
 
 
 def saw(other: Operation, op: Operation) -> bool:
@@ -53,31 +51,27 @@ def check_register(updates: Sequence[Operation], finals: Sequence[Operation]) ->
     for read in finals:
         writer = by_value.get(freeze(read.result))
         if writer is None and read.result is None:
-            lost = next((op for op in writes if op.outcome == "ok"), None)
-            if lost is not None:
+            if lost := next((op for op in writes if op.outcome == "ok"), None):
                 text = f"{cite(lost)} was acknowledged, and {cite(read)} shows no value"
                 yield Anomaly("lost-update", text, (lost, read))
         elif writer is None:
             text = f"{cite(read)} shows a value that nobody wrote"
             yield Anomaly("phantom-value", text, (read,))
-        else:
-            newer = replaced(writer, writes)
-            if newer is not None and freeze(newer.value) != freeze(writer.value):
-                yield _superseded(writer, newer, read)
+        elif (newer := replaced(writer, writes)) and freeze(newer.value) != freeze(writer.value):
+            yield _superseded(writer, newer, read)
 
 
 def check_siblings(updates: Sequence[Operation], finals: Sequence[Operation]) -> Iterator[Anomaly]:
     """Check that the final siblings are exactly the writes that were not replaced."""
     writes, by_value = _written(updates)
     for read in finals:
-        shown = {freeze(value) for value in elements(read)}
+        shown = set(map(freeze, elements(read)))
         for value in shown:
             writer = by_value.get(value)
-            newer = None if writer is None else replaced(writer, writes)
             if writer is None:
                 text = f"{cite(read)} shows {show(value)}, which nobody wrote"
                 yield Anomaly("phantom-value", text, (read,))
-            elif newer is not None:
+            elif newer := replaced(writer, writes):
                 yield _superseded(writer, newer, read)
         for op in writes:
             if op.outcome == "ok" and freeze(op.value) not in shown and _alive(op, writes):
@@ -99,7 +93,7 @@ def check_feed(
     reported: set[Hashable] = set()
     for op in feeds:
         if op.key == key:
-            reported |= {freeze(value) for value in elements(op)}
+            reported |= set(map(freeze, elements(op)))
         elif op.key is None:
             wanted = "a feed without a key must return [key, value] pairs"
             pairs = [pair(op, item, wanted) for item in elements(op)]

@@ -13,13 +13,12 @@ from quorate.consistency.check import unique_registers
 from quorate.consistency.check.graph import root_of
 from quorate.consistency.check.history import NEVER, Operation
 from quorate.consistency.check.model import Compiled, Rounds
+from quorate.consistency.check.unique_registers import KEPT, MAYBE, READ, SWAP, WRITE
 from quorate.consistency.check.validation import malformed, pair
-from quorate.consistency.check.values import ValueInterner
+from quorate.consistency.check.values import INITIAL, ValueInterner
 from quorate.consistency.check.verdict import Anomaly
 from quorate.consistency.check.wgl import State
 
-READ, WRITE, SWAP, KEPT, MAYBE = range(5)
-"""A read, a write, and a cas that succeeded, failed or has an unknown outcome."""
 RegisterCode = tuple[int, int, int]
 """(what, value read, written or expected, new value)"""
 
@@ -51,60 +50,36 @@ class Register:
         return [("the register" if k is None else f"key {k!r}", ops) for k, ops in parts.items()]
 
     def compile(self, operations: Sequence[Operation]) -> Compiled:
-        numbers = ValueInterner()
-        initial = numbers.of(None)
-        kept, codes = self._codes(operations, numbers)
-        reads = [code[0] in (READ, KEPT) for code in codes]
-        needs = [value if what in (READ, SWAP) else None for what, value, _ in codes]
-        gives = [_gives(code) for code in codes]
-        return Compiled(kept, codes, reads, initial, step, needs, gives)
-
-    def _codes(
-        self, operations: Sequence[Operation], numbers: ValueInterner
-    ) -> tuple[list[Operation], list[RegisterCode]]:
-        """Encode all but failed operations, unknown reads and unobserved unknown writes."""
-        pairs = [(op, code(op, numbers)) for op in operations if _matters(op)]
-        if any(c[0] == KEPT for _, c in pairs):
-            seen = None
-        else:
-            seen = {c[1] for _, c in pairs if c[0] in (READ, SWAP, MAYBE)}
-        useful = [
-            (op, c)
-            for op, c in pairs
-            if op.ended != NEVER or seen is None or (c[1] if c[0] == WRITE else c[2]) in seen
-        ]
-        return [op for op, _ in useful], [c for _, c in useful]
+        codes = _useful(_codes(operations, ValueInterner()))
+        reads = [what in (READ, KEPT) for what, _, _ in codes.values()]
+        needs = [value if what in (READ, SWAP) else None for what, value, _ in codes.values()]
+        gives = list(map(_gives, codes.values()))
+        return Compiled(list(codes), list(codes.values()), reads, INITIAL, step, needs, gives)
 
     def signs(self, operations: Sequence[Operation]) -> tuple[list[Anomaly], bool]:
         numbers = ValueInterner()
-        initial = numbers.of(None)
-        kept, codes = self._codes(operations, numbers)
-        return unique_registers.check(kept, codes, initial, numbers.values)
+        codes = _useful(_codes(operations, numbers))
+        return unique_registers.check(list(codes), list(codes.values()), INITIAL, numbers.values)
 
     def removable(self, operations: Sequence[Operation]) -> Rounds:
         """Offer reads and failed swaps for removal first.
 
         If there is no failed swap, then offer each value with all operations that involve it.
         """
-        numbers = ValueInterner()
-        initial = numbers.of(None)
-        pairs = [(op, code(op, numbers)) for op in operations if _matters(op)]
-        useless = [[op] for op in operations if not _matters(op)]
-        watching = [[op] for op, c in pairs if c[0] in (READ, KEPT)]
-        if any(c[0] == KEPT for _, c in pairs):
-            return [useless + watching]
+        codes = _codes(operations, ValueInterner())
+        first = [[op] for op in operations if op not in codes]
+        first += [[op] for op, (what, _, _) in codes.items() if what in (READ, KEPT)]
+        if any(what == KEPT for what, _, _ in codes.values()):
+            return [first]
         union: dict[int, int] = {}
-
-        for _, (what, value, new) in pairs:
+        for what, value, new in codes.values():
             if what in (SWAP, MAYBE):
                 union[root_of(union, value)] = root_of(union, new)
         groups: dict[int, list[Operation]] = {}
-        for op, (_, value, _) in pairs:
+        for op, (_, value, _) in codes.items():
             groups.setdefault(root_of(union, value), []).append(op)
-        return [
-            useless + watching,
-            [g for value, g in groups.items() if value != root_of(union, initial)],
-        ]
+        groups.pop(root_of(union, INITIAL), None)
+        return [first, list(groups.values())]
 
 
 def _gives(code: RegisterCode) -> int | None:
@@ -112,8 +87,23 @@ def _gives(code: RegisterCode) -> int | None:
     return value if what == WRITE else new if what in (SWAP, MAYBE) else None
 
 
-def _matters(op: Operation) -> bool:
-    return op.outcome == "ok" or (op.outcome == "unknown" and op.f != "read")
+def _codes(
+    operations: Sequence[Operation], numbers: ValueInterner
+) -> dict[Operation, RegisterCode]:
+    """Encode all but failed operations and unknown reads."""
+    return {
+        op: code(op, numbers)
+        for op in operations
+        if op.outcome == "ok" or (op.outcome == "unknown" and op.f != "read")
+    }
+
+
+def _useful(codes: dict[Operation, RegisterCode]) -> dict[Operation, RegisterCode]:
+    """Omit the unknown writes that nothing observed. A failed swap may have observed any."""
+    if any(what == KEPT for what, _, _ in codes.values()):
+        return codes
+    seen = {value for what, value, _ in codes.values() if what != WRITE}
+    return {op: c for op, c in codes.items() if op.ended != NEVER or _gives(c) in seen}
 
 
 def _check(op: Operation) -> None:

@@ -7,6 +7,7 @@ position. A read is ordered after all updates with its index.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import Literal, NamedTuple
@@ -46,7 +47,8 @@ def check(compiled: Compiled, steps_max: int) -> WitnessResult:
     placed.sort()
     order = [i for _, i in placed]
     shared = any(a[0][:3] == b[0][:3] and a[0][2] == 0 for a, b in pairwise(placed))
-    anomaly = _terms(compiled, order) or _real_time(compiled, order)
+    ordered = [compiled.operations[i] for i in order]
+    anomaly = _terms(ordered) or _real_time(ordered)
     steps = 0
     if anomaly is None:
         calls = _serial(compiled, order, floating)
@@ -56,7 +58,7 @@ def check(compiled: Compiled, steps_max: int) -> WitnessResult:
             return WitnessResult("absent", steps)
         if found.linearizable:
             return WitnessResult("proved", steps)
-        op = compiled.operations[order[found.stuck]]
+        op = ordered[found.stuck]
         anomaly = Anomaly(
             KIND,
             f"replaying in the order of the indices does not give {cite(op)}",
@@ -71,23 +73,20 @@ def _place(op: Operation, is_read: bool) -> Place:
     return (index, place, int(is_read), op.invoked)
 
 
-def _terms(compiled: Compiled, order: Sequence[int]) -> Anomaly | None:
+def _terms(ordered: Sequence[Operation]) -> Anomaly | None:
     """Check that terms never decrease along the log."""
-    before: Operation | None = None
-    for i in order:
-        op = compiled.operations[i]
-        if before is not None and (before.witness or (0,))[0] > (op.witness or (0,))[0]:
+    for before, op in pairwise(ordered):
+        assert before.witness and op.witness
+        if before.witness[0] > op.witness[0]:
             text = f"{cite(before)} has a later term at an earlier index than {cite(op)}"
             return Anomaly(KIND, text, (before, op))
-        before = op
     return None
 
 
-def _real_time(compiled: Compiled, order: Sequence[int]) -> Anomaly | None:
+def _real_time(ordered: Sequence[Operation]) -> Anomaly | None:
     """Check that the order respects real time."""
     first: Operation | None = None
-    for i in reversed(order):
-        op = compiled.operations[i]
+    for op in reversed(ordered):
         if first is not None and first.ended < op.invoked:
             text = f"{cite(op)} began after {cite(first)} had ended, but precedes it in the log"
             return Anomaly(KIND, text, (first, op))
@@ -102,12 +101,10 @@ def _serial(compiled: Compiled, order: Sequence[int], floating: Sequence[int]) -
     An unknown operation may take effect anywhere after those that ended before its invocation.
     """
     calls = [Call(3 * p + 1, 3 * p + 2, compiled.codes[i]) for p, i in enumerate(order)]
-    by_end = sorted((compiled.operations[i].ended, p) for p, i in enumerate(order))
-    at, behind = 0, -1
-    for i in sorted(floating, key=lambda i: compiled.operations[i].invoked):
-        invoked = compiled.operations[i].invoked
-        while at < len(by_end) and by_end[at][0] < invoked:
-            behind = max(behind, by_end[at][1])
-            at += 1
+    by_end = deque(sorted((compiled.operations[i].ended, p) for p, i in enumerate(order)))
+    behind = -1
+    for invoked, i in sorted((compiled.operations[i].invoked, i) for i in floating):
+        while by_end and by_end[0][0] < invoked:
+            behind = max(behind, by_end.popleft()[1])
         calls.append(Call(3 * behind + 3, NEVER, compiled.codes[i]))
     return calls

@@ -19,6 +19,7 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import NamedTuple
 
 from quorate.consistency.check.history import History, Key, Operation
@@ -33,6 +34,7 @@ from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.consistency.check.version_vectors import VersionVectors, is_read, is_write
 from quorate.consistency.versions.vectors import beyond, covers, join_into
 
+_BY_SEQ = attrgetter("seq")
 LEVELS = (None, "session", "strong", "linearizable")
 """The levels to which the guarantees apply. Operations at other levels are ignored."""
 
@@ -99,7 +101,9 @@ class Written:
 def check(history: History) -> Verdict:
     """Check all sessions. Raises `MalformedHistory`."""
     evaluate = _Checker(history)
+    count = 0
     for _, at_end, op in evaluate.events():
+        count += at_end
         if not at_end:
             evaluate.begin(op)
         elif is_read(op):
@@ -112,7 +116,7 @@ def check(history: History) -> Verdict:
             f"{evaluate.blind} operations do not show what they read or wrote: record versions, "
             "or write unique values"
         )
-    return evaluated("session", evaluate.count, evaluate.found, history=history, unknown=doubts)
+    return evaluated("session", count, evaluate.found, history=history, unknown=doubts)
 
 
 class _Checker:
@@ -122,7 +126,7 @@ class _Checker:
         self.vectors = VersionVectors(history.operations)
         self.sessions: defaultdict[str, Session] = defaultdict(Session)
         self.found: list[Anomaly] = []
-        self.count = self.blind = 0
+        self.blind = 0
         self._operations = [
             op
             for op in history.operations
@@ -137,7 +141,7 @@ class _Checker:
                 self._written[op.id] = written = Written(op, op.session or "", seq)
                 self._by_actor.setdefault((op.key, actor), []).append(written)
         for writes in self._by_actor.values():
-            writes.sort(key=lambda written: written.seq)
+            writes.sort(key=_BY_SEQ)
 
     def events(self) -> list[tuple[int, int, Operation]]:
         begins = [(op.invoked, 0, op) for op in self._operations if not is_read(op)]
@@ -145,12 +149,10 @@ class _Checker:
         return sorted(begins + ends, key=lambda event: event[:2])
 
     def begin(self, op: Operation) -> None:
-        written = self._written.get(op.id)
-        if written is not None:
+        if written := self._written.get(op.id):
             written.obligations = len(self.sessions[written.session].obligations)
 
     def wrote(self, op: Operation) -> None:
-        self.count += 1
         session = self.sessions[op.session or ""]
         name = self.vectors.name(op)
         if name is None:
@@ -163,7 +165,6 @@ class _Checker:
         )
 
     def read(self, op: Operation) -> None:
-        self.count += 1
         session = self.sessions[op.session or ""]
         seen = self.vectors.seen(op)
         if seen is None:
@@ -171,12 +172,11 @@ class _Checker:
             return
         self._keeps(session, op, seen)
         if op.shown is None:
-            found = self._newly_seen(session, op.key, seen)
+            owed, found = seen, self._newly_seen(session, op.key, seen)
         else:
-            found = self._shown(op.key, op.shown)
+            owed, found = op.shown, self._shown(op.key, op.shown)
         for written in found:
             self._take_over(session, op, seen, written)
-        owed = seen if op.shown is None else op.shown
         session.owe(
             SessionObligation(Obligation(op.key, owed, op), op.ended, "monotonic-reads", None)
         )
@@ -193,11 +193,9 @@ class _Checker:
 
     def _newly_seen(self, session: Session, key: Key, seen: Versions) -> Iterator[Written]:
         for actor, upto in seen.items():
-            writes = self._by_actor.get((key, actor))
-            if writes is None:
-                continue
+            writes = self._by_actor.get((key, actor), [])
             first = session.met.get((key, actor), 0)
-            last = bisect_right(writes, upto, key=lambda written: written.seq)
+            last = bisect_right(writes, upto, key=_BY_SEQ)
             if last > first:
                 session.met[key, actor] = last
                 yield from writes[first:last]
@@ -206,7 +204,7 @@ class _Checker:
         """Return the writes with exactly the dots in `shown`."""
         for actor, seq in shown.items():
             writes = self._by_actor.get((key, actor), [])
-            at = bisect_left(writes, seq, key=lambda written: written.seq)
+            at = bisect_left(writes, seq, key=_BY_SEQ)
             if at < len(writes) and writes[at].seq == seq:
                 yield writes[at]
 
@@ -216,8 +214,8 @@ class _Checker:
         if source is session:
             return
         first = session.taken.get(written.session, 0)
-        session.taken[written.session] = max(first, written.obligations)
-        for obligation in source.obligations[first : max(first, written.obligations)]:
+        end = session.taken[written.session] = max(first, written.obligations)
+        for obligation in source.obligations[first:end]:
             why = obligation.guarantee_for_writes
             if obligation.key == op.key and not covers(seen, obligation.versions):
                 self._broken(why, op, seen, obligation, written.op)
@@ -237,5 +235,5 @@ class _Checker:
             f"session {op.session}: {cite(op)} has not seen {show(lacks)} of "
             f"{cite(obligation.cause)}{via}"
         )
-        known = {o.id: o for o in (obligation.cause, through, op) if o is not None}
-        self.found.append(Anomaly(why, text, tuple(known.values())))
+        involved = dict.fromkeys(filter(None, (obligation.cause, through, op)))
+        self.found.append(Anomaly(why, text, tuple(involved)))

@@ -103,7 +103,7 @@ def _shown(read: Operation, tried: dict[Hashable, Operation]) -> Iterator[Anomal
 
 
 def _kept(read: Operation, adds: Sequence[Operation]) -> list[Anomaly]:
-    shown = {freeze(element) for element in elements(read)}
+    shown = set(map(freeze, elements(read)))
     return [
         Anomaly(
             "lost-element",

@@ -25,13 +25,12 @@ class ShrinkBudget:
 
 
 def minimise[T](
-    parts: Sequence[T], fails: Callable[[Sequence[T]], bool], tries: ShrinkBudget | None = None
+    parts: Sequence[T], fails: Callable[[Sequence[T]], bool], tries: ShrinkBudget
 ) -> list[T]:
     """Return a failing subsequence of `parts`, which must itself fail.
 
     If the budget suffices, no single part can be removed from the result.
     """
-    tries = tries or ShrinkBudget()
     kept = list(parts)
     size = max(1, len(kept) // 2)
     while kept:

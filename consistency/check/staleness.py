@@ -12,7 +12,7 @@ the writes of those actors. `version_vectors.py` determines what each read saw.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from dataclasses import dataclass, field
+from itertools import accumulate
 
 from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.timeline import cite
@@ -23,20 +23,22 @@ from quorate.consistency.check.version_vectors import VersionVectors, is_read, i
 from quorate.core.structures.shapes import as_dict, is_dict, is_list
 
 
-@dataclass(slots=True)
 class _Acknowledged:
     """The acknowledged writes of one actor on one key, by seq."""
 
-    seqs: list[int] = field(default_factory=list)
-    writes: list[Operation] = field(default_factory=list)
-    end_s: list[float] = field(default_factory=list)
-    """The acknowledgement time of each of `writes`."""
-    ends_s: list[float] = field(default_factory=list)
-    """The same, sorted."""
-    highest: list[int] = field(default_factory=list)
-    """`highest[n]` is the index in `writes` of the highest seq among the first n + 1
-    acknowledged.
-    """
+    def __init__(self, history: History, pairs: list[tuple[int, Operation]]) -> None:
+        pairs.sort(key=lambda pair: (pair[0], pair[1].id))
+        self.seqs = [seq for seq, _ in pairs]
+        self.writes = [op for _, op in pairs]
+        self.end_s = [history.seconds(op.end or 0) for op in self.writes]
+        """The acknowledgement time of each of `writes`."""
+        places = sorted(range(len(pairs)), key=lambda place: self.writes[place].ended)
+        self._ends_s = [self.end_s[place] for place in places]
+        self._highest = list(accumulate(places, max, initial=-1))
+
+    def last_before(self, time_s: float) -> int:
+        """Return the index of the highest seq that was acknowledged before that time, or -1."""
+        return self._highest[bisect_left(self._ends_s, time_s)]
 
 
 def check(
@@ -102,7 +104,7 @@ def _acknowledged(
     named: dict[Key, dict[Actor, list[tuple[int, Operation]]]] = {}
     unnamed: set[Key] = set()
     for op in history.operations:
-        if op.outcome != "ok" or is_read(op) or not is_write(op):
+        if op.outcome != "ok" or not is_write(op):
             continue
         name = vectors.name(op)
         if not name:
@@ -111,25 +113,10 @@ def _acknowledged(
         for actor, seq in name.items():
             named.setdefault(op.key, {}).setdefault(actor, []).append((seq, op))
     built = {
-        key: {actor: _sorted(history, pairs) for actor, pairs in actors.items()}
+        key: {actor: _Acknowledged(history, pairs) for actor, pairs in actors.items()}
         for key, actors in named.items()
     }
     return built, unnamed
-
-
-def _sorted(history: History, pairs: list[tuple[int, Operation]]) -> _Acknowledged:
-    pairs.sort(key=lambda pair: (pair[0], pair[1].id))
-    known = _Acknowledged(
-        [seq for seq, _ in pairs],
-        [op for _, op in pairs],
-        [history.seconds(op.end or 0) for _, op in pairs],
-    )
-    by_end = sorted((op.ended, place) for place, (_, op) in enumerate(pairs))
-    top = -1
-    for _, place in by_end:
-        known.ends_s.append(known.end_s[place])
-        known.highest.append(top := max(top, place))
-    return known
 
 
 def _too_old(
@@ -140,11 +127,8 @@ def _too_old(
     ms: float,
 ) -> list[Anomaly]:
     for actor, writes in known.items():
-        acknowledged = bisect_left(writes.ends_s, before_s)
-        if not acknowledged:
-            continue
-        place = writes.highest[acknowledged - 1]
-        if writes.seqs[place] > seen.get(actor, 0):
+        place = writes.last_before(before_s)
+        if place >= 0 and writes.seqs[place] > seen.get(actor, 0):
             missed = writes.writes[place]
             text = (
                 f"{cite(op)} lacks {cite(missed)}, acknowledged more than {ms:g} ms before it began"
@@ -163,11 +147,8 @@ def _too_many(
     """Return an anomaly if the read lacks more than `versions` acknowledged writes."""
     lacked: dict[int, Operation] = {}
     for actor, writes in known.items():
-        acknowledged = bisect_left(writes.ends_s, before_s)
-        if not acknowledged:
-            continue
         first = bisect_right(writes.seqs, seen.get(actor, 0))
-        for place in range(first, writes.highest[acknowledged - 1] + 1):
+        for place in range(first, writes.last_before(before_s) + 1):
             missed = writes.writes[place]
             if missed.ended >= op.invoked or writes.end_s[place] >= before_s:
                 continue

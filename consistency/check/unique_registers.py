@@ -17,13 +17,13 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
-from quorate.consistency.check.history import NEVER, Operation
+from quorate.consistency.check.history import BY_INVOCATION, NEVER, Operation
 from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.values import show
 from quorate.consistency.check.verdict import Anomaly
 
-READ, WRITE, SWAP, KEPT = 0, 1, 2, 3
-"""As in `register`."""
+READ, WRITE, SWAP, KEPT, MAYBE = range(5)
+"""A read, a write, and a cas that succeeded, failed or has an unknown outcome."""
 
 
 @dataclass(slots=True)
@@ -119,4 +119,4 @@ def _between(inner: _Cluster, outer: _Cluster, values: Sequence[Any]) -> Anomaly
 
 
 def _anomaly(kind: str, text: str, *operations: Operation) -> Anomaly:
-    return Anomaly(kind, text, tuple(sorted(operations, key=lambda op: op.invoked)))
+    return Anomaly(kind, text, tuple(sorted(operations, key=BY_INVOCATION)))

@@ -48,19 +48,21 @@ def show(value: Any) -> str:
     return text if len(text) <= SHOWN_LETTERS_MAX else text[: SHOWN_LETTERS_MAX - 1] + "…"
 
 
+INITIAL = 0
+"""The number of None, with which every register starts."""
+
+
 class ValueInterner:
     """Maps equal values to the same small integer, so that the search compares integers."""
 
     __slots__ = ("_known", "values")
 
     def __init__(self) -> None:
-        self._known: dict[Hashable, int] = {}
-        self.values: list[Any] = []
+        self._known: dict[Hashable, int] = {None: INITIAL}
+        self.values: list[Any] = [None]
 
     def of(self, value: Any) -> int:
-        frozen = freeze(value)
-        number = self._known.get(frozen)
-        if number is None:
-            number = self._known[frozen] = len(self.values)
+        number = self._known.setdefault(freeze(value), len(self.values))
+        if number == len(self.values):
             self.values.append(value)
         return number
