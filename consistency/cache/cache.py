@@ -163,7 +163,7 @@ class Cache(PublicApi):
             self.options.stale_s if stale is None else stale,
             self.options.error_ttl_s if error_ttl is None else error_ttl,
             cache_options.dependencies(depends_on),
-            reader.again if reader is not None and reader.converts else None,
+            reader.again if reader and reader.converts else None,
         )
         self._stores.remember(plan.depends_on)
         seconds = self._group.seconds(timeout)
@@ -305,7 +305,7 @@ class Cache(PublicApi):
                     return self._serve(key, lookup.entry, plan)
             self._counts["misses"] += not missed
             missed = True
-            if lookup.flight is not None and not self._is_orphan(lookup.flight):
+            if lookup.flight and not self._is_orphan(lookup.flight):
                 self._counts["waited"] += 1
                 landed = await self._watcher.landing(key, lookup.flight_revision)
                 if landed is not None and not await self._is_outdated(landed):
@@ -365,9 +365,7 @@ class Cache(PublicApi):
 
     def _refresh(self, key: str, fn: Compute, plan: Plan, lookup: CacheLookup) -> None:
         """Refresh an expired value in the background, unless a computation is already running."""
-        if key in self._refreshing or (
-            lookup.flight is not None and not self._is_orphan(lookup.flight)
-        ):
+        if key in self._refreshing or (lookup.flight and not self._is_orphan(lookup.flight)):
             return
 
         async def refresh() -> None:
@@ -379,8 +377,7 @@ class Cache(PublicApi):
             finally:
                 del self._refreshing[key]
 
-        task = self._group.own_loop.create_task(refresh(), f"refresh {key}")
-        self._refreshing[key] = task
+        self._refreshing[key] = self._group.own_loop.create_task(refresh(), f"refresh {key}")
 
     # --- time and shutdown ------------------------------------------------------------------------
 

@@ -65,7 +65,7 @@ class CacheCommands:
 
     async def lease(self) -> Lease:
         """Return the lease for this host's computations, granting a new one if necessary."""
-        if self._lease is not None and not self._lease.lost:
+        if self._lease and not self._lease.lost:
             return self._lease
         if self._granting is None or self._granting.done():
             granting = self._leases.grant(self.lease_s)
@@ -107,33 +107,32 @@ class CacheCommands:
 
     async def land(self, key: str, flight_revision: int, entry: Entry) -> Applied:
         """Store the result, unless the key was invalidated or a dependency has changed."""
-        compares = [
-            self._revision(FLIGHT_MARK + key, flight_revision),
-            *_unmoved(entry.depends_on),
-        ]
         encoded = encode_entry(entry)
-        then = [
-            commands.put(ENTRY_MARK + key, encoded, 0, self._ns),
-            commands.delete(FLIGHT_MARK + key, self._ns),
-        ]
-        return await self._do(compares, then, len(encoded))
+        return await self._end_flight(key, flight_revision, ENTRY_MARK, encoded, entry.depends_on)
 
     async def fail(self, key: str, flight_revision: int, failure: ComputeFailure) -> Applied:
         """Report a failure to the waiting callers, without caching it."""
-        encoded = encode_failure(failure)
+        return await self._end_flight(key, flight_revision, FLIGHT_MARK, encode_failure(failure))
+
+    async def _end_flight(
+        self,
+        key: str,
+        revision: int,
+        mark: str,
+        record: bytes,
+        depends_on: Sequence[DependencyVersion] = (),
+    ) -> Applied:
+        """Write a record and delete the flight's, if that and the dependencies are unchanged."""
+        compares = [self._revision(FLIGHT_MARK + key, revision), *_unmoved(depends_on)]
         then = [
-            commands.put(FLIGHT_MARK + key, encoded, 0, self._ns),
+            commands.put(mark + key, record, 0, self._ns),
             commands.delete(FLIGHT_MARK + key, self._ns),
         ]
-        compares = [self._revision(FLIGHT_MARK + key, flight_revision)]
-        return await self._do(compares, then, len(encoded))
+        return await self._do(compares, then, len(record))
 
     async def invalidate(self, key: str, timeout: float | None) -> Applied:
         """Remove the entry and the flight, so that a running computation is not stored."""
-        then = [
-            commands.delete(ENTRY_MARK + key, self._ns),
-            commands.delete(FLIGHT_MARK + key, self._ns),
-        ]
+        then = [commands.delete(mark + key, self._ns) for mark in (ENTRY_MARK, FLIGHT_MARK)]
         return await self._do([], then, 0, timeout)
 
     async def drop(self, key: str, revision: int) -> bool:
@@ -145,15 +144,13 @@ class CacheCommands:
     def release_soon(self, key: str, flight: Flight) -> None:
         """Remove a flight in the background, so that another caller can start."""
         self.live.discard(flight.id)
-        if self._closed:
-            return  # closing releases the lease, which removes the record
-        self._releasing.spawn(self._release(key, flight))
+        if not self._closed:  # closing releases the lease, which removes the record
+            self._releasing.spawn(self._release(key, flight))
 
     async def _release(self, key: str, flight: Flight) -> None:
         """Retry until the flight is removed, because a live host's lease does not expire."""
-        encoded = encode_flight(flight)
         mark = FLIGHT_MARK + key
-        compare = commands.compare(mark, "value", "=", encoded, self._ns)
+        compare = commands.compare(mark, "value", "=", encode_flight(flight), self._ns)
         delete = commands.delete(mark, self._ns)
         with self._group.error_log.retries("the release of a cache key") as failed:
             while not self._group.stopped:

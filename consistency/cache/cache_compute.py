@@ -7,6 +7,7 @@ is removed or queued for removal. Other callers therefore never wait for a dead 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from inspect import isawaitable
 from typing import Any, NamedTuple
@@ -127,14 +128,12 @@ class CacheComputations:
             raise
         finally:
             lease.no_longer(on_lost)
-            lost = await scope.leave(raised)
-            if lost is not None:
+            if lost := await scope.leave(raised):
                 raise lost from None
 
     def _encoded(self, value: Any) -> bytes:
         encoded = codec.encode_value(value)
-        if len(encoded) > self.options.value_bytes_max:
-            most = self.options.value_bytes_max
+        if len(encoded) > (most := self.options.value_bytes_max):
             raise LimitExceeded(f"the value has {len(encoded)} bytes; the limit is {most}")
         return encoded
 
@@ -154,13 +153,11 @@ class CacheComputations:
 
     async def _land(self, key: str, started: Applied, entry: Entry) -> bool:
         """Try to store the entry. Return whether the computation's record is certainly removed."""
-        try:
-            done = await self.commands.land(key, started.revision, entry)
-        except Unavailable:
-            self.counts["not_kept"] += 1
-            return False
-        self.counts["not_kept"] += not done.held
-        return done.held
+        is_kept = False
+        with suppress(Unavailable):
+            is_kept = (await self.commands.land(key, started.revision, entry)).held
+        self.counts["not_kept"] += not is_kept
+        return is_kept
 
     async def _tell_failure(
         self,

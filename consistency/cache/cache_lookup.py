@@ -46,20 +46,21 @@ class CacheReader:
     now_ms: Callable[[], int]
     opened_at: Callable[[], int]
 
-    def __post_init__(self) -> None:
-        self.outdated = 0
+    outdated: int = 0
 
     def lookup(self, machine: Machine, key: str) -> CacheLookup:
-        entry_row = machine.kv_get(ENTRY_MARK + key, self.namespace)
-        flight_row = machine.kv_get(FLIGHT_MARK + key, self.namespace)
-        entry = None if entry_row is None else records.decode_bytes(entry_row.value)
-        flight = None if flight_row is None else records.decode_bytes(flight_row.value)
         return CacheLookup(
-            entry if isinstance(entry, Entry) else None,
-            0 if entry_row is None else entry_row.mod_revision,
-            flight if isinstance(flight, Flight) else None,
-            0 if flight_row is None else flight_row.mod_revision,
+            *self._record(machine, ENTRY_MARK + key, Entry),
+            *self._record(machine, FLIGHT_MARK + key, Flight),
         )
+
+    def _record[R](self, machine: Machine, key: str, kind: type[R]) -> tuple[R | None, int]:
+        """Return the record of a key, if it is of that kind, and the key's revision."""
+        row = machine.kv_get(key, self.namespace)
+        if row is None:
+            return None, 0
+        record = records.decode_bytes(row.value)
+        return record if isinstance(record, kind) else None, row.mod_revision
 
     def verdict(self, machine: Machine, key: str, lookup: CacheLookup) -> Verdict:
         entry = lookup.entry

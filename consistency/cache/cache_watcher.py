@@ -58,7 +58,7 @@ class CacheWatcher:
 
     def start(self) -> None:
         """Start watching. Idempotent. If the watch has ended, raises the error that ended it."""
-        if self._ended is not None:
+        if self._ended:
             raise self._ended
         if not self._tasks:
             loop = self.group.own_loop
@@ -74,7 +74,7 @@ class CacheWatcher:
         the record and calling this method, or the event may be missed. Raises `ComputationFailed`
         or `Stopped`.
         """
-        if self._ended is not None:
+        if self._ended:
             raise self._ended
         waiter: asyncio.Future[Entry | None] = self.group.own_loop.create_future()
         waiting = self._waiting.setdefault(key, {})
@@ -198,9 +198,9 @@ class CacheWatcher:
         done = await asyncio.gather(
             *(self.commands.drop(key, revision) for key, revision in found), return_exceptions=True
         )
-        for at, outcome in enumerate(done):
-            if outcome is True:
-                self.counts["evicted" if at >= len(found) - evicted else "expired"] += 1
+        expired = len(found) - evicted
+        self.counts["expired"] += done[:expired].count(True)
+        self.counts["evicted"] += done[expired:].count(True)
 
     # --- shutdown ---------------------------------------------------------------------------------
 

@@ -34,8 +34,7 @@ class Caches:
         """
         if self._stopped:
             raise Stopped("the host is stopped or stopping")
-        found = self._open.get(name)
-        if found is not None:
+        if found := self._open.get(name):
             if options:
                 self._agree(found, make_options(options))
             return found

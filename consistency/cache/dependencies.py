@@ -63,10 +63,9 @@ class StoreKeyDependencies:
     async def _versions(self, namespace: str, key: str) -> list[KeyVersion]:
         if not namespace.startswith(STORE_PREFIX):
             return []
-        if self._ask_owners is not None:
-            found = await self._ask_owners(namespace.removeprefix(STORE_PREFIX), key)
-            if found is not None:
-                return found
+        name = namespace.removeprefix(STORE_PREFIX)
+        if self._ask_owners and (found := await self._ask_owners(name, key)) is not None:
+            return found
         if (store := self._given.get(namespace)) is None:
             return []
         seen = dict(store.versions_seen(key))

@@ -69,16 +69,16 @@ class Index:
         lifetime_s = (entry.ttl_ms + entry.stale_ms) / 1000
         born_at = now - min(max(0.0, age_s), lifetime_s)
         size_bytes = len(key.encode()) + len(entry.value)
-        kept = IndexEntry(revision, size_bytes, born_at)
-        self._kept[key] = kept
+        self._kept[key] = IndexEntry(revision, size_bytes, born_at)
         self.size_bytes += size_bytes
-        due_at = born_at + lifetime_s + (0.0 if mine else self._grace_s)
-        heapq.heappush(self._due, (due_at, key, revision))
-        self._note_crowding(now if mine else now + self._grace_s)
+        grace_s = 0.0 if mine else self._grace_s
+        heapq.heappush(self._due, (born_at + lifetime_s + grace_s, key, revision))
+        if self._is_crowded():
+            at = now + grace_s
+            self._crowded_at = at if self._crowded_at is None else min(at, self._crowded_at)
 
     def remove(self, key: str) -> None:
-        kept = self._kept.pop(key, None)
-        if kept is not None:
+        if kept := self._kept.pop(key, None):
             self.size_bytes -= kept.size_bytes
         if not self._is_crowded():
             self._crowded_at = None
@@ -108,17 +108,18 @@ class Index:
         An entry that the caller fails to remove is returned again later.
         """
         found: list[tuple[str, int]] = []
+        again_at = now + max(1.0, self._grace_s)
         while self._due and self._due[0][0] <= now and len(found) < limit:
             _, key, revision = heapq.heappop(self._due)
             kept = self._kept.get(key)
             if kept is not None and kept.revision == revision:
                 found.append((key, revision))
-                heapq.heappush(self._due, (now + max(1.0, self._grace_s), key, revision))
+                heapq.heappush(self._due, (again_at, key, revision))
         expired = len(found)
         if self._crowded_at is not None and self._crowded_at <= now:
             found += self._crowd({key for key, _ in found}, limit - len(found))
             if len(found) < limit:
-                self._crowded_at = now + max(1.0, self._grace_s)
+                self._crowded_at = again_at
         return found, len(found) - expired
 
     def _crowd(self, going: set[str], limit: int) -> list[tuple[str, int]]:
@@ -126,9 +127,9 @@ class Index:
         size_bytes = self.size_bytes - sum(self._kept[key].size_bytes for key in going)
         found: list[tuple[str, int]] = []
         for key, kept in self._kept.items():
-            if len(found) >= limit:
-                break
-            if entries <= self._entries_max and size_bytes <= self._bytes_max:
+            if len(found) >= limit or (
+                entries <= self._entries_max and size_bytes <= self._bytes_max
+            ):
                 break
             if key not in going:
                 found.append((key, kept.revision))
@@ -138,7 +139,3 @@ class Index:
 
     def _is_crowded(self) -> bool:
         return len(self._kept) > self._entries_max or self.size_bytes > self._bytes_max
-
-    def _note_crowding(self, at: float) -> None:
-        if self._is_crowded():
-            self._crowded_at = at if self._crowded_at is None else min(at, self._crowded_at)
