@@ -51,8 +51,8 @@ class FoldRunner:
             fold_id = snapshot_policy.fold_id(name, fold_version, view, start)
         kept = await self._snapshots(fold_id, how) if fold_id else []
         base = await self._best(kept, target, how)
-        version: Version = {} if base is None else dict(base.version)
-        state = codec.decode_value(start if base is None else base.state)
+        version: Version = dict(base.version) if base else {}
+        state = codec.decode_value(base.state if base else start)
         self.counts["snapshots_used"] += base is not None
         folded, due = 0, self._every
         last, made = None, list[Snapshot]()
@@ -70,7 +70,7 @@ class FoldRunner:
                     due = snapshot_policy.next_due(folded, self._every)
                     made += self._snapshot(version, event, state)
                     last = None
-        if last is not None and may_save and folded >= self._every:
+        if last and may_save and folded >= self._every:
             made += self._snapshot(version, last, state)
         if fold_id:
             await self._keep(fold_id, kept, made[-snapshot_policy.SLOTS :])
@@ -99,14 +99,13 @@ class FoldRunner:
             key = self._keys.snapshot(fold_id, slot)
             with suppress(Unavailable):  # the events may be available without the key's owners
                 rows[slot] = await self._storage.fetch(key, "local", None, how.timeout)
-        return [snapshot_policy.from_row(row) for row in rows]
+        return list(map(snapshot_policy.from_row, rows))
 
     async def _best(
         self, kept: list[Snapshot | None], target: Target, how: EventReadOptions
     ) -> Snapshot | None:
         """Return the longest valid snapshot whose last events this host has."""
-        known = sorted((one for one in kept if one is not None), key=lambda one: -one.events)
-        for one in known:
+        for one in sorted(filter(None, kept), key=lambda one: -one.events):
             if not await self._has(one.version, how):
                 continue
             if snapshot_policy.usable(one, target, await self._reading.following(one.version, how)):
@@ -116,7 +115,7 @@ class FoldRunner:
     async def _has(self, version: Version, how: EventReadOptions) -> bool:
         """Return whether this host has a snapshot's events. Another host may have saved it."""
         for strand, number in version.items():
-            if await self._reading.get(strand, number, how) is None:
+            if not await self._reading.get(strand, number, how):
                 return False
         return True
 

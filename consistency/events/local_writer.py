@@ -60,7 +60,7 @@ class LocalEventWriter:
                 found = await self._copies.find(
                     event.event_id, options.get("session"), options.get("timeout")
                 )
-                if found is not None:
+                if found:
                     self._storage.saw(found, options.get("session"))
                     return Written(found, EventReceipt(True, (found.host,), None), True)
             return await self._append_slowly(event, options, storage)
@@ -91,12 +91,9 @@ class LocalEventWriter:
         key = self._keys.event(made.strand, made.number)
         try:
             kept = await storage.put(key, to_row(made), options)
-        except QuorateError as error:
-            if error.outcome != "not_applied":
+        except (QuorateError, asyncio.CancelledError) as error:
+            if getattr(error, "outcome", "unknown") != "not_applied":
                 self._doubt(made, options)
-            raise
-        except asyncio.CancelledError:
-            self._doubt(made, options)
             raise
         self._used(made)
         return Written(made, kept, False)
@@ -120,7 +117,7 @@ class LocalEventWriter:
 
     async def _settle(self) -> None:
         """Rewrite the last event if its outcome was unknown."""
-        if self._doubtful is not None:
+        if self._doubtful:
             made, options = self._doubtful
             await self._storage.put(
                 self._keys.event(made.strand, made.number), to_row(made), options
@@ -153,8 +150,7 @@ class LocalEventWriter:
             s for s in await storage.elements(self._keys.strands, None, None) if s.startswith(mine)
         ]
         if known and storage.is_whole():
-            name = max(known, key=lambda strand: int(strand.removeprefix(mine), 16))
-            self._go_on(name)
+            self._go_on(max(known, key=lambda strand: int(strand.removeprefix(mine), 16)))
             return
         name = f"{mine}{storage.stamp(0):x}"
         await storage.add(self._keys.strands, name, {"consistency": "crdt"})
@@ -169,7 +165,7 @@ class LocalEventWriter:
         end = last_present(lambda number: row(number) is not None)
         last = from_row(self._keys.log, name, end, row(end) if end else None)
         self.name, self._next = name, end + 1
-        self._last_stamp = 0 if last is None else last.stamp
+        self._last_stamp = last.stamp if last else 0
 
 
 def last_present(has: Callable[[int], bool], known: int = 0) -> int:

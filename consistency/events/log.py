@@ -12,7 +12,13 @@ from quorate.consistency.events.fold_runner import FoldRunner
 from quorate.consistency.events.local_writer import LocalEventWriter
 from quorate.consistency.events.log_storage import LogStorage
 from quorate.consistency.events.notifier import Notifier
-from quorate.consistency.events.reader import EventIdIndex, EventReadOptions, LogReader, RecentIds
+from quorate.consistency.events.reader import (
+    END_STAMP,
+    EventIdIndex,
+    EventReadOptions,
+    LogReader,
+    RecentIds,
+)
 from quorate.consistency.events.snapshot_policy import FoldFunction, Target
 from quorate.consistency.events.strong import StrongStrand
 from quorate.consistency.store.levels import PlainLevel, ReadLevel, default_level
@@ -27,6 +33,7 @@ from quorate.core.group.fingerprints import read_listing
 from quorate.core.group.watch import as_type
 from quorate.core.machine.request_ids import DIGEST_BYTES, is_repeat
 from quorate.core.structures.dicts import totals
+from quorate.core.system.clock import countdown
 from quorate.core.telemetry import tracing
 from quorate.core.values import codec
 from quorate.core.values.typed import UNTYPED, TypeForm, V, check_type
@@ -140,7 +147,8 @@ class EventLog:
         self._level = "eventual" if consistency == "crdt" else consistency
         """None if neither the log nor its store names a level."""
         self._parts = parts = parts or LogParts(port, name)
-        self._keys, self._strong, self._own = parts.keys, parts.strong, parts.own
+        self._keys = parts.keys
+        self._strong = parts.strong
         self._reading = LogReader(port, self._keys, self._strong)
         self._fold_runner = FoldRunner(port, self._keys, self._reading, snapshot_every)
         self._seen = parts.seen
@@ -229,13 +237,10 @@ class EventLog:
             )
         codec.encode_value(event)  # fail before a number is assigned
         given = {**options, "consistency": level, "timeout": timeout}
-        done = await self._own.append(made, given, self._storage)
+        done = await self._parts.own.append(made, given, self._storage)
         self._note(done.event, done.repeated)
-        kept = done.kept
-        return AppendReceipt(
-            *(done.event, level, None, None, kept.durable, kept.replicas, done.repeated),
-            kept.token,
-        )
+        durable, replicas, token = done.kept
+        return AppendReceipt(done.event, level, None, None, durable, replicas, done.repeated, token)
 
     async def _append_strong(
         self,
@@ -253,9 +258,10 @@ class EventLog:
             raise UsageError(f"expected_version is an int of 0 or more, not {expected!r}")
         session, first = check_session(options.get("session"), f"log {self.name!r}"), None
         group = self._storage.group
-        seconds, started = group.seconds(timeout), group.clock.monotonic()
-        weak = named.check_version(expected) if isinstance(expected, Mapping) else {}
-        number = weak.pop(STRONG, 0) if isinstance(expected, Mapping) else expected
+        seconds = group.seconds(timeout)
+        left_s = countdown(group.clock, seconds)
+        weak = named.check_version(expected) if is_whole else {}
+        number = weak.pop(STRONG, 0) if is_whole else expected
         if self._storage.has_weak_writes() or weak:
             if made.event_id is not None:
                 first = await self._parts.copies.find(
@@ -263,7 +269,7 @@ class EventLog:
                 )
             if first is None and (is_whole or (number is not None and not is_named)):
                 await self._compare_weak_events(weak, timeout)
-            timeout = max(0.0, started + seconds - group.clock.monotonic())
+            timeout = left_s()
         # The strong strand gets a copy of an earlier event: the caller asked for its guarantees.
         done = await self._strong.append(first or made, number, timeout)
         repeated = done.repeated or first is not None
@@ -283,7 +289,7 @@ class EventLog:
 
     async def _compare_weak_events(self, expected: Version, timeout: float | None) -> None:
         """Raise `VersionConflict` unless the strands of weak events have these lengths."""
-        version = await self._reading.before_stamp(1 << 63, self._how("latest", None, timeout))
+        version = await self._reading.before_stamp(END_STAMP, self._how("latest", None, timeout))
         if {**version, STRONG: 0} != {**expected, STRONG: 0}:
             raise VersionConflict(
                 f"log {self.name!r} is at version {version}: pass the result of version() as "
@@ -381,7 +387,7 @@ class EventLog:
             if how.is_numbered and (level or self._level):
                 await self._storage.wait_for_strong(timeout)
                 return self._strong.length()
-            version = await self._reading.before_stamp(1 << 63, how)
+            version = await self._reading.before_stamp(END_STAMP, how)
             is_count = how.is_numbered and version.keys() <= {STRONG}
             return version.get(STRONG, 0) if is_count else version
 
@@ -447,7 +453,7 @@ class EventLog:
             seen = await self._start(from_, how)
         else:
             await self._reading.strands(how)
-            seen = await self._reading.before_stamp(1 << 63, how)
+            seen = await self._reading.before_stamp(END_STAMP, how)
         shown = RecentIds()
         with Notifier(self._storage, self._keys.prefix) as notification:
             while True:
@@ -564,7 +570,7 @@ class EventLog:
         while not notification.is_set() and self._strong.length() == length:
             self._storage.group.check_running()
             with self._strong.changes() as strong:
-                await notification.wait(strong.wait)
+                await notification.wait_or(strong.wait)
 
     async def close(self) -> None:
         """Cancel this host's pending strong appends to the log. This method does not raise."""

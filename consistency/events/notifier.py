@@ -18,35 +18,26 @@ RECHECK_S = 5.0
 """A host that owns every key may stop owning them during a wait."""
 
 
-class Notifier:
+class Notifier(asyncio.Event):
     """Signals changes under one prefix in this host's replica."""
 
     def __init__(self, storage: LogStorage, prefix: str) -> None:
+        super().__init__()
         self._storage = storage
         self._prefix = prefix
-        self._event = asyncio.Event()
 
     def __enter__(self) -> Notifier:
-        self._cancel = self._storage.on_change(self._prefix, self._on_change)
+        self._cancel = self._storage.on_change(self._prefix, lambda store, key: self.set())
         return self
 
     def __exit__(self, *_: object) -> None:
         self._cancel()
 
-    def _on_change(self, store: str, key: str) -> None:
-        self._event.set()
-
-    def clear(self) -> None:
-        self._event.clear()
-
-    def is_set(self) -> bool:
-        return self._event.is_set()
-
-    async def wait(self, other: Callable[[], Awaitable[None]]) -> None:
+    async def wait_or(self, other: Callable[[], Awaitable[None]]) -> None:
         """Wait for a change, for `other()`, or for the polling interval."""
         timeout_s = RECHECK_S if self._storage.is_whole() else POLL_S
         both: list[asyncio.Future[Any]] = [
-            asyncio.ensure_future(self._event.wait()),
+            asyncio.ensure_future(self.wait()),
             asyncio.ensure_future(other()),
         ]
         try:
@@ -54,6 +45,6 @@ class Notifier:
                 both, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED
             )
             if not done:
-                self._event.set()
+                self.set()
         finally:
             await cancel_and_wait(both)

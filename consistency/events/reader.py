@@ -14,6 +14,7 @@ from quorate.consistency.events.snapshot_policy import Target
 from quorate.consistency.events.strong import StrongStrand
 from quorate.consistency.store.levels import STRONG_READ_LEVELS
 from quorate.core.errors import Unavailable
+from quorate.core.structures.dicts import drop_oldest
 
 # --------------------------------------------------------------------------------------------------
 # Finds the copies of an event ID, so that a reader sees each ID once.
@@ -51,8 +52,7 @@ class RecentIds:
         if event.event_id in self._ids:
             return False
         self._ids[event.event_id] = None
-        if len(self._ids) > SHOWN_IDS_MAX:
-            self._ids.popitem(last=False)
+        drop_oldest(self._ids, SHOWN_IDS_MAX)
         return True
 
 
@@ -85,15 +85,14 @@ class EventIdIndex:
         if event_id is None or (event.strand == STRONG and passed.keys() <= {STRONG}):
             return True
         strong = None if event.strand == STRONG else self._strong.find(event_id)
-        if strong is not None and strong.number <= passed.get(STRONG, 0):
+        if strong and strong.number <= passed.get(STRONG, 0):
             return False
         positions = await self._positions(event_id, session, timeout)
         if not is_indexed(event.strand) and positions and event.position not in positions:
             return False  # an earlier release wrote it, and its register entry was overwritten
         for strand, number in positions:
-            if (strand, number) == event.position or number > passed.get(strand, 0):
-                continue
-            if await self._copy_at((strand, number), event_id, session, timeout) is not None:
+            is_passed = (strand, number) != event.position and number <= passed.get(strand, 0)
+            if is_passed and await self._copy_at((strand, number), event_id, session, timeout):
                 return False
         return True
 
@@ -119,7 +118,7 @@ class EventIdIndex:
         level = "local" if session is None else "session"
         row = await self._storage.fetch(self._keys.event(*position), level, session, timeout)
         event = from_row(self._keys.log, *position, row)
-        return event if event is not None and event.event_id == event_id else None
+        return event if event and event.event_id == event_id else None
 
 
 # --------------------------------------------------------------------------------------------------
@@ -129,6 +128,8 @@ class EventIdIndex:
 # one look-up and one heap operation, and the start of a page is found by binary search.
 
 
+END_STAMP = 1 << 63
+"""It is later than any event."""
 FIRST_STAMP = 1 << 48
 """Above every version, and below the stamp of any time after February 1970."""
 
@@ -204,15 +205,17 @@ class LogReader:
         """
         heap: list[tuple[tuple[int, str, int], Event]] = []
         passed, shown = dict(after), shown or RecentIds()
+
+        async def push_next(strand: str, number: int) -> None:
+            event = await self.get(strand, number + 1, how)
+            if event and target.takes(event):
+                heapq.heappush(heap, (event.order, event))
+
         for strand in await self.strands(how):
-            first = await self.get(strand, after.get(strand, 0) + 1, how)
-            if first is not None and target.takes(first):
-                heapq.heappush(heap, (first.order, first))
+            await push_next(strand, after.get(strand, 0))
         while heap:
             _, event = heapq.heappop(heap)
-            following = await self.get(event.strand, event.number + 1, how)
-            if following is not None and target.takes(following):
-                heapq.heappush(heap, (following.order, following))
+            await push_next(event.strand, event.number)
             counts = how.strong or await self._copies.is_first(
                 event, passed, how.session, how.timeout
             )
@@ -223,12 +226,11 @@ class LogReader:
         self, version: Version, how: EventReadOptions
     ) -> dict[str, tuple[int, str, int]]:
         """Return, for each strand, the sort key of the first event after `version`."""
-        found: dict[str, tuple[int, str, int]] = {}
-        for strand in await self.strands(how):
-            event = await self.get(strand, version.get(strand, 0) + 1, how)
-            if event is not None:
-                found[strand] = event.order
-        return found
+        return {
+            strand: event.order
+            for strand in await self.strands(how)
+            if (event := await self.get(strand, version.get(strand, 0) + 1, how))
+        }
 
     async def up_to(self, number: int, how: EventReadOptions) -> Version:
         """Return the version that ends with the strong event `number`."""
@@ -236,17 +238,16 @@ class LogReader:
             return {STRONG: number}
         await self._storage.wait_for_strong(how.timeout)
         event = self._strong.get(number)
-        older = await self.before_stamp(1 << 63 if event is None else event.stamp, how)
+        older = await self.before_stamp(event.stamp if event else END_STAMP, how)
         return older | {STRONG: number}
 
     async def before_stamp(self, stamp: int, how: EventReadOptions) -> Version:
         """The version of everything older than `stamp`."""
-        version: Version = {}
-        for strand in await self.strands(how):
-            number = await self._last_before(strand, stamp, how)
-            if number:
-                version[strand] = number
-        return version
+        return {
+            strand: number
+            for strand in await self.strands(how)
+            if (number := await self._last_before(strand, stamp, how))
+        }
 
     async def _last_before(self, strand: str, stamp: int, how: EventReadOptions) -> int:
         async def is_older(number: int) -> bool:

@@ -106,7 +106,7 @@ def slot_for(kept: Sequence[Snapshot | None], count: int) -> int:
     for slot, one in enumerate(kept):
         if one is None or one.events == count:
             return slot
-    rows = sorted((one.events, slot) for slot, one in enumerate(kept) if one is not None)
+    rows = sorted((one.events, slot) for slot, one in enumerate(kept) if one)
     counts = sorted([*(row[0] for row in rows), count])
 
     def hole(row: tuple[int, int]) -> float:

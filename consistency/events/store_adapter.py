@@ -139,5 +139,5 @@ class StoreLogStorage(BaseLogStorage):
 
     def saw(self, event: Event, session: Any) -> None:
         checked = check_session(session, f"log {event.log!r}")
-        if checked is not None and event.strand == STRONG:
+        if checked and event.strand == STRONG:
             checked.saw({}, self._plane.strong.applied_index, event.stamp)

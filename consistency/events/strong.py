@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from dataclasses import dataclass, field
-from typing import NamedTuple, cast
+from typing import NamedTuple
 
 from quorate.consistency.events.event import (
     STRONG,
@@ -93,14 +93,12 @@ class StrongStrand:
     def get(self, number: int) -> Event | None:
         """An event, as this host has it."""
         row = self._group.machine.kv_get(self._keys.event(STRONG, number), self._ns)
-        if row is None:
-            return None
-        return from_row(self._keys.log, STRONG, number, decoded(row.value))
+        return row and from_row(self._keys.log, STRONG, number, decoded(row.value))
 
     def find(self, event_id: str) -> Event | None:
         """Return the strong event with this ID, if this host has it."""
         row = self._group.machine.kv_get(self._keys.event_id(event_id), self._ns)
-        return None if row is None else self.get(cast(int, codec.decode_value(row.value)))
+        return row and self.get(codec.decode_value(row.value))
 
     def _head(self) -> _Head:
         row = self._group.machine.kv_get(self._keys.head, self._ns)
@@ -200,11 +198,10 @@ class StrongStrand:
             fresh = False
 
     def _is_repeated(self, one: _PendingAppend) -> bool:
-        event_id = one.event.event_id
-        found = None if event_id is None else self.find(event_id)
-        if found is not None:
-            resolve(one.done, NewEvent(found, 0, 0, True))
-        return found is not None
+        if one.event.event_id is None or (found := self.find(one.event.event_id)) is None:
+            return False
+        resolve(one.done, NewEvent(found, 0, 0, True))
+        return True
 
     async def _try(self, batch: list[_PendingAppend], head: _Head, left: float) -> bool:
         """Propose one transaction against `head`, and return whether the head still matched."""
@@ -215,19 +212,17 @@ class StrongStrand:
         for one in batch:
             stamp, number = self._storage.stamp(max(stamp, one.event.stamp)), number + 1
             event = one.event._replace(strand=STRONG, stamp=stamp, number=number)
-            key = self._keys.event(STRONG, number)
             events.append(event)
-            then.append(commands.put(key, codec.encode_value(to_row(event)), 0, self._ns))
+            then.append(self._put(self._keys.event(STRONG, number), to_row(event)))
             if event.event_id is not None:
                 id_key = self._keys.event_id(event.event_id)
                 compares.append(commands.compare(id_key, "exists", "=", False, self._ns))
-                then.append(commands.put(id_key, codec.encode_value(number), 0, self._ns))
-        new_head = codec.encode_value([number, stamp])
-        then.append(commands.put(self._keys.head, new_head, 0, self._ns))
+                then.append(self._put(id_key, number))
+        then.append(self._put(self._keys.head, [number, stamp]))
         size_bytes = sum(one.size_bytes for one in batch) + 256
         command = commands.txn(compares, then)
-        index, term, answer = await self._group.propose(command, size_bytes, left)
-        await self._storage.check_write((index, term, answer))
+        index, term, answer = applied = await self._group.propose(command, size_bytes, left)
+        await self._storage.check_write(applied)
         results.raise_for(answer, f"append to {self._keys.log!r}")
         if not answer[1]:
             return False
@@ -235,6 +230,9 @@ class StrongStrand:
         for one, event in zip(batch, events, strict=True):
             resolve(one.done, NewEvent(event, term, index, False))
         return True
+
+    def _put(self, key: str, value: object) -> commands.Command:
+        return commands.put(key, codec.encode_value(value), 0, self._ns)
 
     async def close(self) -> None:
         if self._runner is not None:

@@ -81,9 +81,10 @@ def decode_record(body: bytes) -> Batch | States | Advance:
 
 
 def _batch_of(parts: list[Any]) -> Batch:
-    if len(parts) != 5 or not isinstance(parts[4], list):
+    if len(parts) != 5 or not is_list(parts[4]):
         raise Malformed("a batch must be [actor, prev, upto, stamp, updates]")
-    actor, prev, upto, stamp_max, rows = parts
+    actor, prev, upto, stamp_max, _ = parts
+    rows: list[Update] = parts[4]
     if not (type(prev) is type(upto) is type(stamp_max) is int and 0 <= prev <= upto < 1 << 63):
         raise Malformed("a batch's positions must be increasing numbers")
     if len(rows) > BATCH_UPDATES_MAX:

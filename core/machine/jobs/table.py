@@ -31,6 +31,7 @@ from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS, JOB_TAKERS_BARRED_MAX, SCAN_PAGE_RECORDS
 from quorate.core.machine.store import JOBS, Store, prefix_stop
 from quorate.core.machine.write_batch import WriteBatch
+from quorate.core.structures.dicts import drop_oldest
 from quorate.core.values import codec
 
 CACHED_STATES_MAX: Final = 16_384
@@ -165,8 +166,7 @@ class JobTable:
 
     def bar(self, taker: int) -> None:
         self.barred[taker] = None
-        if len(self.barred) > JOB_TAKERS_BARRED_MAX:
-            del self.barred[next(iter(self.barred))]
+        drop_oldest(self.barred, JOB_TAKERS_BARRED_MAX)
 
     def save(self) -> None:
         """Write what is only in memory. Call this between commands."""
