@@ -77,7 +77,7 @@ class CacheReader:
     def age_s(self, key: str, entry: Entry, revision: int) -> float:
         """Return the entry's age in seconds. `index.py` explains which clock is used."""
         known = self.index.get(key)
-        if known is not None and known.revision == revision:
+        if known and known.revision == revision:
             return self.clock.monotonic() - known.born_at
         if revision > self.opened_at():
             return 0.0  # just written; the watch has not delivered it yet
@@ -98,4 +98,4 @@ class CacheReader:
 
 def _revision(machine: Machine, key: DependencyKey | DependencyVersion) -> int:
     row = machine.kv_get_or_tombstone(key.key, key.namespace)
-    return 0 if row is None else row.mod_revision
+    return row.mod_revision if row else 0

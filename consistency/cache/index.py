@@ -63,7 +63,7 @@ class Index:
         `age_s` is the age in cluster time of an entry that existed when the cache was opened.
         """
         known = self._kept.get(key)
-        if known is not None and known.revision >= revision:
+        if known and known.revision >= revision:
             return
         self.remove(key)
         lifetime_s = (entry.ttl_ms + entry.stale_ms) / 1000
@@ -112,7 +112,7 @@ class Index:
         while self._due and self._due[0][0] <= now and len(found) < limit:
             _, key, revision = heapq.heappop(self._due)
             kept = self._kept.get(key)
-            if kept is not None and kept.revision == revision:
+            if kept and kept.revision == revision:
                 found.append((key, revision))
                 heapq.heappush(self._due, (again_at, key, revision))
         expired = len(found)

@@ -72,11 +72,11 @@ def _holds(slots: tuple[Slot, ...], compare: Compare) -> bool:
     slot = slots[at]
     present: Any
     if target == "value":
-        present = None if slot is None else slot[0]
+        present = slot and slot[0]
     elif target == "exists":
         present = ("bool", slot is not None)
     else:
-        present = 0 if slot is None else slot[1]
+        present = slot[1] if slot else 0
     if operator == "=":
         return present == operand
     if operator == "!=":

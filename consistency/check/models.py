@@ -104,7 +104,7 @@ def _shown(
     def fails(operations: Sequence[Operation]) -> bool:
         return kind in evaluate(history.only(operations), options).kinds
 
-    if example is not None and fails(example.operations):
+    if example and fails(example.operations):
         return example
     if len(history.operations) > SHRUNK_OPERATIONS_MAX or not fails(history.operations):
         return example

@@ -87,7 +87,7 @@ def _real_time(ordered: Sequence[Operation]) -> Anomaly | None:
     """Check that the order respects real time."""
     first: Operation | None = None
     for op in reversed(ordered):
-        if first is not None and first.ended < op.invoked:
+        if first and first.ended < op.invoked:
             text = f"{cite(op)} began after {cite(first)} had ended, but precedes it in the log"
             return Anomaly(KIND, text, (first, op))
         if first is None or op.ended < first.ended:

@@ -230,7 +230,7 @@ class _Checker:
         through: Operation | None,
     ) -> None:
         lacks = named_versions(beyond(obligation.versions, seen))
-        via = "" if through is None else f", on which {cite(through)} depends"
+        via = f", on which {cite(through)} depends" if through else ""
         text = (
             f"session {op.session}: {cite(op)} has not seen {show(lacks)} of "
             f"{cite(obligation.cause)}{via}"

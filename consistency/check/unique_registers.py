@@ -80,7 +80,7 @@ def check(
             found.append(
                 _anomaly("phantom-value", f"{cite(op)} read a value that nobody wrote", op)
             )
-        elif cluster.writer is not None and op.ended < cluster.writer.invoked:
+        elif cluster.writer and op.ended < cluster.writer.invoked:
             text = f"{cite(op)} ended before {cite(cluster.writer)} began"
             found.append(_anomaly("read-from-the-future", text, op, cluster.writer))
         elif cluster.writer is not op:
@@ -107,8 +107,8 @@ def _overlaps(clusters: list[_Cluster], values: Sequence[Any]) -> list[Anomaly]:
 
 def _between(inner: _Cluster, outer: _Cluster, values: Sequence[Any]) -> Anomaly:
     """Report that `inner` took effect while the register must have held the value of `outer`."""
-    first = "the beginning" if outer.first is None else f"the end of {cite(outer.first)}"
-    last = "" if outer.last is None else cite(outer.last)
+    first = f"the end of {cite(outer.first)}" if outer.first else "the beginning"
+    last = cite(outer.last) if outer.last else ""
     middle = inner.first or inner.last
     assert middle is not None
     text = (

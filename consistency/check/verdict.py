@@ -84,7 +84,7 @@ class Verdict:
                 }
                 for anomaly in self.anomalies
             ],
-            "counterexample": None if example is None else [_plain(o) for o in example.operations],
+            "counterexample": example and [_plain(o) for o in example.operations],
             "notes": self.notes,
         }
 

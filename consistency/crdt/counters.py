@@ -200,8 +200,7 @@ class _Counter(DotStore[Entry]):
                     self.drop_dot(actor, first)
                     changed = True
             for first, entry in theirs.items():
-                mine = held.get(first)
-                if mine is not None:
+                if mine := held.get(first):
                     changed = self.same_dot(actor, first, mine, entry) or changed
                 elif not self.context.contains(actor, first):
                     self.put_dot(actor, first, entry)

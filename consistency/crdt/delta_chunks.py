@@ -71,13 +71,13 @@ def portion(
     It has up to about `bytes_max` bytes and `DOTS_MAX` elements, though a single element may be
     larger. `seen` is the receiver's causal context, or None if the receiver has nothing.
     """
-    cut = _ChunkBuilder(crdt, bytes_max, {} if seen is None else seen.spans)
+    cut = _ChunkBuilder(crdt, bytes_max, seen.spans if seen else {})
     phases = (cut.updates,) if seen is None else (cut.updates, cut.gone, cut.resets)
     (phase, actor, seq), end = after, None
     while phase < len(phases) and (end := cut.walk(phases[phase], actor, seq)) is None:
         phase, actor, seq = phase + 1, 0, 0
     cut.settle()
-    return DeltaChunk(cut.part, None if end is None else (phase, *end))
+    return DeltaChunk(cut.part, end and (phase, *end))
 
 
 class _ChunkBuilder:

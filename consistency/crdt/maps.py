@@ -67,7 +67,7 @@ class OrMap(Crdt):
             return self.value()
         key = among[0][1:].decode(errors="surrogatepass")
         child = self.shown(key)
-        return {} if child is None else {key: child.value_for(among[1:])}
+        return {key: child.value_for(among[1:])} if child else {}
 
     def fork(self, context: CausalContext) -> Self:
         fork = type(self)(context)
@@ -118,7 +118,7 @@ class OrMap(Crdt):
         shown = self.shown(key)
         if shown is None and len(self.children) >= MAP_KEYS_MAX and key not in self.children:
             raise LimitExceeded(f"a map has at most {MAP_KEYS_MAX} keys")
-        if shown is not None and shown.kind != kind:
+        if shown and shown.kind != kind:
             raise WrongType(f"the key {key!r:.60} is a {shown.kind}, not a {kind}")
         made = BY_KIND[kind]
         child = self.children.get(key, {}).get(made.code) or made(self.context)

@@ -36,8 +36,7 @@ def between(left: Place, right: Place, actor: int, first: int, count: int) -> li
     begins = bool(right) and right[-LEVEL + 1] == actor
     if ends and begins and run_left == run_right:
         low = left[-3]
-        step = (right[-3] - low) // (count + 1)
-        if step:
+        if step := (right[-3] - low) // (count + 1):
             return [(*run_left, low + step * at, seq, 0) for at, seq in enumerate(seqs, 1)]
     elif ends and right[: len(run_left)] != run_left:
         low = left[-3] + SPACE

@@ -78,8 +78,7 @@ class Sequence(DotStore[Item]):
     def drop_dot(self, actor: int, seq: int) -> None:
         place = self.dots[actor][seq][0]
         super().drop_dot(actor, seq)
-        rest = tuple(dot for dot in self.cells[place] if dot != (actor, seq))
-        if rest:
+        if rest := tuple(dot for dot in self.cells[place] if dot != (actor, seq)):
             self.cells[place] = rest
         else:
             del self.cells[place]

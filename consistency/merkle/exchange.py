@@ -129,7 +129,7 @@ class Exchange:
             number = messages.number_of(message, "s")
             if message.get("o") == messages.ANSWER:
                 found = self._sessions.get(number)
-                if found is not None and found[0].peer == peer:
+                if found and found[0].peer == peer:
                     found[0].on_answer(message)
             else:
                 self._answer(peer, message, number)

@@ -87,8 +87,7 @@ class ListStep:
         def absorbed(steps: list[Step]) -> None:
             same = {e[1] for e in entries if whole.data.export(self._store, e[1]) == e[2]}
             same.update(long)  # sent back after they have been fetched
-            lacking = [key for key in wanted if key not in same]
-            if lacking:
+            if lacking := [key for key in wanted if key not in same]:
                 steps.append(SendStep(self._store, keys=lacking))
             then(steps)
 

@@ -130,8 +130,7 @@ class Identity:
         """Record that all updates are on disk, so that the next start may reuse the actor."""
         if self.volatile:
             self.volatile = self._volatile_synced = False
-            writer = self._engine.writer()
-            if writer is not None:
+            if writer := self._engine.writer():
                 writer.put(META, IDENTITY, self._encode())
                 self._engine.commit_blocking()
 

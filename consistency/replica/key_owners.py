@@ -26,7 +26,7 @@ class KeyOwners:
     @property
     def epoch(self) -> int:
         """The epoch of the ring; 0 while no ring is known."""
-        return 0 if self.placement is None else self.placement.ring.epoch
+        return self.placement.ring.epoch if self.placement else 0
 
     def take(self, ring: Ring) -> bool:
         """Adopt a ring if it is newer, and return whether it was.
@@ -34,7 +34,7 @@ class KeyOwners:
         The latest ring is flushed with the states. With an older ring, a restarted host would
         assume that it has keys that it dropped, and would not send updates to their new owners.
         """
-        if self.ring is not None and ring.epoch <= self.ring.epoch:
+        if self.ring and ring.epoch <= self.ring.epoch:
             return False
         self.placement = Placement(ring)
         self.refresh()
@@ -67,5 +67,5 @@ class KeyOwners:
     def others(self) -> list[str]:
         """Every other host that may make updates or owns data."""
         ring = self.ring
-        hosts = {*self.members, *(() if ring is None else ring.hosts)}
+        hosts = {*self.members, *(ring.hosts if ring else ())}
         return sorted(hosts - {self._host_id})

@@ -265,7 +265,7 @@ class StoreStates:
         """Remove a key that was collected or moved away."""
         state = self.load(key)
         row_key = self.row_key(key)
-        if state is not None and state.digest is not None:
+        if state and state.digest is not None:
             self.tree.toggle(int.from_bytes(row_key[2:4], "big"), state.digest)
             self.disk.delete(KEYS, row_key)
         self.dirty.pop(key, None)

@@ -65,7 +65,7 @@ class UpdateAssembler:
     def take(self, actor: int) -> list[bytes]:
         """Remove and return the actor's buffered parts, in order."""
         held = self._held.pop(actor, None)
-        return [] if held is None else held.bodies
+        return held.bodies if held else []
 
 
 # --------------------------------------------------------------------------------------------------
@@ -105,7 +105,7 @@ class StateAssembler:
     def take(self, store: str, key: str) -> Entries:
         """Remove and return the buffered parts of a key."""
         staged = self._staged.pop((store, key), None)
-        return [] if staged is None else staged.entries
+        return staged.entries if staged else []
 
     def take_old(self, now: float) -> Entries:
         """Remove and return the parts of keys that have received nothing for `silence_s`."""

@@ -189,7 +189,7 @@ class StateMerger:
         state = held.states.get(key) or held.load(key)
         if state is None and kind in BY_KIND:
             state = self.new_crdt(kind)
-        if state is not None and state.kind == kind and isinstance(state, CrdtState):
+        if state and state.kind == kind and isinstance(state, CrdtState):
             by_hand = state.crdt.merge_wire(first, self.collected)
             if by_hand is not None:
                 if state.took(stamp, deps) or by_hand:
@@ -303,8 +303,7 @@ class StateMerger:
         state = held.load(key)
         if not isinstance(state, RegisterState) or (winner := state.winner) is None:
             return
-        lost = [entry for entry in seen if not has_dot(state.entries, entry)]
-        if lost:
+        if lost := [entry for entry in seen if not has_dot(state.entries, entry)]:
             self.on_overwritten(conflict_of(held, key, winner, lost, "overwritten"))
 
     # --- CRDTs ------------------------------------------------------------------------------------

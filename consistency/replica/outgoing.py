@@ -136,8 +136,7 @@ class UpdateSender:
         self.rewind(peer)
 
     def on_down(self, host: str) -> None:
-        peer = self.peers.get(host)
-        if peer is not None:
+        if peer := self.peers.get(host):
             peer.greeted = False
             peer.unacked.clear()
             peer.unacked_bytes = 0
@@ -317,7 +316,7 @@ class UpdateSender:
         Consecutive records without updates for the peer are joined with the next one that has any,
         or else into one notice.
         """
-        kept = {} if self.routes is None else self.routes.kept
+        kept = self.routes.kept if self.routes else {}
         first = last = None
         stamp_max = 0
         for record in islice(self.log.own, self._first_after(peer.sent), None):
@@ -371,7 +370,7 @@ class UpdateSender:
     def body_for(self, host: str, record: OwnRecord) -> bytes:
         """Return the record's bytes, without the updates of keys that the peer does not own."""
         body = self._body(record)
-        return body if self.routes is None else self.routes.body_for(host, record.position, body)
+        return self.routes.body_for(host, record.position, body) if self.routes else body
 
     def _body(self, record: OwnRecord) -> bytes:
         body = self.log.body(record.position)

@@ -193,7 +193,7 @@ class RingCoordinator:
         now = self.clock.monotonic()
         self._heard = {host: self._heard.get(host, now) for host in self.members}
         self._heard[self.host_id] = now
-        epoch = 0 if self.ring is None else self.ring.epoch
+        epoch = self.ring.epoch if self.ring else 0
         reports = {h: r for h, r in self._reports.items() if h in self.members}
         absent = {h: max(0.0, now - self._heard[h]) for h in self.members}
         return View(

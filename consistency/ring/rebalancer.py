@@ -147,7 +147,7 @@ class Rebalancer:
     def report(self) -> HostReport:
         """Return the status to send to the coordinator every second and after `hooks.on_ready`."""
         placement = self._context.placement
-        epoch = 0 if placement is None else placement.ring.epoch
+        epoch = placement.ring.epoch if placement else 0
         return HostReport(epoch, self.acquisition.done, self.leaving)
 
     def drain(self, done: Callable[[], None]) -> None:
@@ -220,8 +220,7 @@ def _why_blocked(context: RingContext, release: ShardRelease) -> str:
             found.append(f"host {host!r}{away} is not known to have {lacks}{because}")
     if found:
         return "; ".join(found[:NAMED_HOSTS_MAX])
-    unheard = [host for host in others if host not in context.up]
-    if unheard:
+    if unheard := [host for host in others if host not in context.up]:
         return f"{', '.join(map(repr, unheard))} cannot be reached from here"
     return (
         "the Raft group has not reassigned the keys yet; check that it has a leader and a majority"

@@ -104,8 +104,7 @@ class RepairSchedule:
 
         Backups and bounded reads fail until then, and periodic exchanges can take a minute.
         """
-        noticed = self._context.data.buried().items() - self._buried_at.keys()
-        if noticed:
+        if noticed := self._context.data.buried().items() - self._buried_at.keys():
             self._buried_at.update(dict.fromkeys(sorted(noticed), now))
             self._want(*self._sharing_peers(placement))
             self._bury(placement)  # immediate if this host shares no keys with a peer

@@ -108,7 +108,7 @@ class ShardAcquisition:
         context, placement = self._context, self._context.placement
         if not context.data.refill:
             return
-        ring = Ring(0, ()) if placement is None else placement.ring
+        ring = placement.ring if placement else Ring(0, ())
         if context.host_id not in (*ring.hosts, *(ring.before or ())):
             self._end_refill()
         if placement is not None:

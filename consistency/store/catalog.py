@@ -134,7 +134,7 @@ class Catalog:
     def defined_at(self, name: str) -> int:
         """Return the revision of a store's definition, or 0 if this host does not know it."""
         row = self._group.machine.kv_get(KEY_PREFIX + name, NAMESPACE)
-        return 0 if row is None else row.mod_revision
+        return row.mod_revision if row else 0
 
     def refresh(self, merges: Callable[[str], Any]) -> list[StoreDef]:
         """Adopt the definitions that other hosts have made, and return the new ones.

@@ -398,8 +398,7 @@ class StoreContext(ReplicaHooks):
             self.watcher.on_changed(store, key)
         if self.strong.has_any(store) and self._replica is not None:
             self.shadowed.on_changed(store, key)
-        listeners = self._listeners.get(store)
-        if listeners:
+        if listeners := self._listeners.get(store):
             for listener in listeners.of(key):
                 listener(store, key)
 

@@ -63,7 +63,7 @@ class UpdateRequest(NamedTuple):
     @property
     def after(self) -> Past:
         """The updates that this update causally follows."""
-        return self.past if self.session is None else self.session.past
+        return self.session.past if self.session else self.past
 
 
 class Keyspace:
@@ -270,7 +270,7 @@ class Keyspace:
     def refuse_crdt(self, key: str, doing: str) -> None:
         """Raises `WrongType` if the key holds a CRDT here."""
         state = self.crdt(key)
-        if state is not None and not state.is_dead:
+        if state and not state.is_dead:
             raise WrongType(
                 f"{self.what(key)} is a {state.kind}: {doing} is for plain values; use its typed "
                 "handle"
@@ -321,4 +321,4 @@ class Keyspace:
         return joined(self.plane.replica.merger.cut_of(self.name, key), context)
 
     def statistics(self) -> Mapping[str, object]:
-        return {} if self.merger is None else self.merger.statistics()
+        return self.merger.statistics() if self.merger else {}

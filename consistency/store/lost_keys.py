@@ -71,5 +71,5 @@ class LostKeys:
         if known and is_recent and set(hosts) <= set(known.hosts):
             return
         loss = Loss(machine.first_revision, machine.applied_index + 1, stamp, sorted(hosts))
-        version = 0 if row is None else row.version
+        version = row.version if row else 0
         await KV(self._group, NAMESPACE).cas(KEY, list(loss), version=version)

@@ -161,7 +161,7 @@ def requested(
     """Add a request ID and a retry policy to `wanted`. Raises `UsageError`."""
     again = retry_of(retry)
     if request_id is None:
-        return wanted if again is None else wanted._replace(retry=again)
+        return wanted._replace(retry=again) if again else wanted
     return wanted._replace(request_id=check_request_id(request_id), retry=again or Retry(1))
 
 

@@ -74,7 +74,7 @@ class Reads:
 
         For `needs_version`, see `StrongReads.latest`.
         """
-        past = NO_PAST if session is None else session.past
+        past = session.past if session else NO_PAST
         crdt = self._core.crdt(key) if level == "latest" else None
         if level == "local" or (crdt is not None and not crdt.is_dead):  # a CRDT needs no majority
             seen = await self._local(key, until)

@@ -218,9 +218,7 @@ class StoreRpc:
         Raises `Overloaded` instead if the last owner was overloaded.
         """
         plane = self._plane
-        past = core.after_own_update(
-            key, NO_PAST if wanted.session is None else wanted.session.past
-        )
+        past = core.after_own_update(key, wanted.session.past if wanted.session else NO_PAST)
         # The owner may lack this host's last write of the key, and its clock may be behind.
         forwarded = plane.forwarded.last(core.name, key)
         floor = max(past.stamp, core.floor(key), forwarded.version.stamp)

@@ -71,7 +71,7 @@ class Session(PublicApi):
     ) -> None:
         scope, self._scope = self._scope, None
         try:
-            if scope is not None and (error := await scope.leave(value)):
+            if scope and (error := await scope.leave(value)):
                 raise error
         finally:
             await self.close()

@@ -242,7 +242,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         options = await self._ready(options)
         state = self._core.crdt(key)
         is_weak = (options.get("consistency") or self._defaults.level_for(options)) != "strong"
-        if state is not None and (is_weak or not state.is_dead):
+        if state and (is_weak or not state.is_dead):
             return await self.operate(key, state.kind, "reset", [], **options)
         try:
             return await self._write(
@@ -460,8 +460,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             view = self._core.view(key)
         else:
             if options and self._parts.agreed:
-                entry = self._reads.at_once(key, options)
-                if entry is not None:
+                if entry := self._reads.at_once(key, options):
                     return self._shown(key, entry.value, default)
             view = (await self._read(key, options)).view
         if view.conflict:

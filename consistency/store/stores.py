@@ -115,7 +115,7 @@ class HostStores:
         name = self.plane.catalog.storage_name(name)
         known = self.plane.catalog.find(name)
         if replicas is None:
-            replicas = 3 if known is None else known.replicas
+            replicas = known.replicas if known else 3
         if resolver is None:
             resolver = ("lww" if merge is None else "merge") if known is None else known.resolver
         levels.check_count("replicas", replicas, REPLICAS_MAX_HOSTS, what)
@@ -299,7 +299,7 @@ class HostStores:
 
     def _merge_of(self, name: str) -> Any:
         parts = self._parts.get(name)
-        return None if parts is None else parts.core.definition.merge
+        return parts and parts.core.definition.merge
 
     def _on_placement(self) -> None:
         for name, parts in self._parts.items():

@@ -94,5 +94,5 @@ class StrongReads:
     def _warn_if_hidden(self, key: str, remote: View | None) -> None:
         core = self._core
         newer = adoption.newer_write(core, key, remote)
-        if newer is not None and newer.value != core.record(key).value:
+        if newer and newer.value != core.record(key).value:
             self._plane.shadowed.warn_of_read(core.name, core.what(key))

@@ -45,7 +45,7 @@ class StrongWrites:
         if value is None or core.record(key).value is None:  # it could be a CRDT
             remote = await self._owner_view(key, wanted.until, NO_PAST)
             newer = adoption.newer_write(core, key, remote) if value is None else None
-        if newer is not None and not newer.conflict:
+        if newer and not newer.conflict:
             # After the adoption, the group decides which of several deletes removes the value.
             with suppress(StorageFull):
                 await adoption.adopt(core, key, newer, wanted.until)
@@ -60,7 +60,7 @@ class StrongWrites:
             request_id=wanted.request_id,
             intent=wanted.intent,
         )
-        return write if newer is None else write._replace(is_change=newer.exists)
+        return write._replace(is_change=newer.exists) if newer else write
 
     async def update(self, key: str, function: Modify, wanted: UpdateRequest) -> StrongWrite:
         """Apply `function` to the key's value, after this host's earlier updates of the key."""

@@ -118,7 +118,7 @@ class DirectWrites:
         state = self._replica.read(self._name, key)
         if self._writer.clock_error or isinstance(state, CrdtState):
             return None
-        stamp = self._replica.hlc.now(0 if state is None else state.stamp)
+        stamp = self._replica.hlc.now(state.stamp if state else 0)
         return plane.strong.propose(self._name, key, value, stamp, -1, timeout)
 
     def put(

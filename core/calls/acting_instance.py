@@ -29,7 +29,7 @@ acting_instance: Final = ContextVar[Instance | None]("quorate_instance", default
 def refuse_if_replaced() -> None:
     """Raise `Fenced` if the running code belongs to an instance that has been replaced."""
     instance = acting_instance.get()
-    if instance is not None and instance.is_replaced:
+    if instance and instance.is_replaced:
         raise Fenced(
             f"agent {instance.name!r}, epoch {instance.epoch}: this instance has been replaced, so "
             "nothing was written; end its tasks when `self.fence.holds` is false"

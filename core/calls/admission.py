@@ -125,8 +125,7 @@ class Admission:
 
     def on_start(self, ticket: Ticket, now: float) -> Overloaded | None:
         """Return the error for a call whose turn has come too late, or None if it may start."""
-        flow = self._late_flow(ticket, now)
-        if flow is not None:
+        if flow := self._late_flow(ticket, now):
             has_eased, margin_s = now > flow.kept_out_at + SUSTAINED_S, flow.margin_s
             if self._is_pipelined and not has_eased:  # or the line would recover with no slack
                 margin_s += SPARE_RATIO * flow.timeout_s
@@ -179,7 +178,7 @@ class Admission:
 
     def _late_flow(self, ticket: Ticket, now: float) -> _LateFlow | None:
         flow = self.late_flows.get(ticket.flow) if self.late_flows else None
-        return flow if flow is not None and now < flow.until else None
+        return flow if flow and now < flow.until else None
 
     def _mark_late(self, ticket: Ticket, now: float) -> _LateFlow:
         flow = self._late_flow(ticket, now)

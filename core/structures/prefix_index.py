@@ -39,8 +39,7 @@ class PrefixIndex[T]:
         if found:
             return
         del self._by_prefix[prefix]
-        left = self._lengths.pop(len(prefix)) - 1
-        if left:
+        if left := self._lengths.pop(len(prefix)) - 1:
             self._lengths[len(prefix)] = left
 
     def of(self, key: str) -> list[T]:

@@ -45,7 +45,7 @@ class JobReads:
         record = self._store.get(JOBS, job_rows.RECORD + job)
         if record is None:
             row = table.old.row(queue, id_) if table.old.may_remain else None
-            return None if row is None else (row, table.old.value(queue, id_))
+            return row and (row, table.old.value(queue, id_))
         value = job_rows.inline_value(record)
         if value is None:
             value = self._store.get(JOBS, job_rows.VALUE + job) or b""
@@ -184,12 +184,12 @@ class JobReads:
         it should take as `OVERDUE` if the mark is still the same after that many seconds.
         """
         state = self._table.queue(queue).stages.get(stage)
-        return (None, 0) if state is None else state.turn_of(waiter)
+        return state.turn_of(waiter) if state else (None, 0)
 
     def waiters(self, queue: str, stage: int) -> Mapping[int, Waiter]:
         """Return a stage's waiting list. The mapping changes as entries are applied."""
         state = self._table.queue(queue).stages.get(stage)
-        return {} if state is None else state.waiters
+        return state.waiters if state else {}
 
     def takes(self) -> Mapping[tuple[str, str], JobRow]:
         """Return the running jobs by queue and ID. The mapping changes as entries are applied."""

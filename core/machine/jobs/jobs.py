@@ -247,7 +247,7 @@ class JobApplier:
         lost: list[int] = []
         for position, (id_, token, verb, payload) in enumerate(reports):
             job = table.find(queue, id_)
-            if job is not None and (row := job[0]).accepts(token, verb):
+            if job and (row := job[0]).accepts(token, verb):
                 if rules.stages:  # another program's shorter list must not end the job
                     stages = max(queue.rules.stages, names_of(*row.stage_names), key=len)
                     rules = queue.rules.of_stage(row.stage)._replace(stages=stages)

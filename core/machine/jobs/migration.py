@@ -71,11 +71,11 @@ class LegacyJobs:
 
     def row(self, queue: str, id_: str) -> JobRow | None:
         record = self._kv.record(JOBS, f"{queue}*{id_}")
-        return None if record is None else _read_row(record.value, record.mod_revision)
+        return record and _read_row(record.value, record.mod_revision)
 
     def value(self, queue: str, id_: str) -> bytes:
         record = self._kv.record(VALUES, f"{queue}*{id_}")
-        return codec.dumps(None) if record is None else record.value
+        return record.value if record else codec.dumps(None)
 
     def rows(self, queue: str, after: str, limit: int) -> list[tuple[str, JobRow]]:
         prefix = f"{queue}*"
@@ -100,7 +100,7 @@ class LegacyJobs:
         """Return a queue's depth, its failed jobs, and its totals of puts and failures."""
         names = ("put", "left", "failure", "aside", "back")
         rows = (self._kv.record(COUNTS, f"{queue}*{name}") for name in names)
-        put, left, failures, aside, back = (0 if row is None else row.version for row in rows)
+        put, left, failures, aside, back = (row.version if row else 0 for row in rows)
         return [put - left - aside + back, aside - back, put, failures]
 
     def remove_job(self, queue: str, id_: str) -> None:

@@ -294,7 +294,7 @@ class Queue:
         group = self.touch(old)
         may_hold = old.status == "running" and self.rules.key_limit == 1 and not group.holder
         if may_hold or group.holder == id_:
-            if new is not None and new.status == "waiting" and new.stage == old.stage:
+            if new and new.status == "waiting" and new.stage == old.stage:
                 group.holder, group.is_holder_delayed = id_, new.due_ms > 0
             else:
                 group.holder, group.is_holder_delayed = b"", False

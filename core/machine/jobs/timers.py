@@ -58,7 +58,7 @@ class DueJobs:
         for id_ in ids:
             job = table.find(queue, id_)
             # After a purge, the ID may belong to another job.
-            if job is not None and job[0].status == "done" and job[0].due_ms <= now_ms:
+            if job and job[0].status == "done" and job[0].due_ms <= now_ms:
                 table.write(queue, id_, job, None)
                 queue.used_ms = max(queue.used_ms, now_ms)
         if not queue.rows and not queue.used_ms:  # it was deleted, and must not come back
