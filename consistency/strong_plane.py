@@ -138,7 +138,8 @@ class StrongPlane:
         if row := self._group.machine.kv_get_or_tombstone(key, STORE_PREFIX + store):
             return StrongRecord(*read_stamped(row.value), row.version)
         if self._absent_added >= ABSENT_KEYS_MAX:
-            self._absent, self._absent_added = {}, 0
+            self._absent = {}
+            self._absent_added = 0
         self._absent.setdefault(store, set()).add(key)
         self._absent_added += 1
         return ABSENT
@@ -146,7 +147,8 @@ class StrongPlane:
     def on_applied(self) -> None:
         """Forget which records are missing, as far as the last entry may have changed that."""
         machine = self._group.machine
-        index, events = machine.applied_index, machine.entry_events
+        index = machine.applied_index
+        events = machine.entry_events
         if index == self._checked_index + 1 and events:  # a snapshot leaves no events
             for ns in {*events[2::EVENT_FIELDS]}:
                 if ns.startswith(STORE_PREFIX):
@@ -156,7 +158,8 @@ class StrongPlane:
                         self._absent[store].difference_update(events[3::EVENT_FIELDS])
         elif machine.revision != self._checked_revision:
             self._empty.clear()
-            self._absent, self._absent_added = {}, 0
+            self._absent = {}
+            self._absent_added = 0
         self._checked_index, self._checked_revision = index, machine.revision
 
     def last_version(self, store: str, key: str) -> int:
@@ -237,7 +240,8 @@ class StrongPlane:
         def left() -> float:
             return max(0.0, until - now())
 
-        tries, is_current = 0, bool(request_id)
+        tries = 0
+        is_current = bool(request_id)
         record = await self.read(store, key, left()) if is_current else self.peek(store, key)
         while True:
             value, version = None, IDS_MAX  # never matches; only fetches the stored result
@@ -245,7 +249,8 @@ class StrongPlane:
                 request_id and self._group.once.is_done(thing_of(store, key, tries), request_id)
             ):
                 try:
-                    value, version = change(record.value), record.version
+                    value = change(record.value)
+                    version = record.version
                 except Exception:
                     if is_current:
                         raise
@@ -271,7 +276,8 @@ class StrongPlane:
                 )
             if applied[0] > self.applied_index:  # this host's disk is full, so its state lags
                 await self._group.read_point("linearizable", left())
-            record, is_current = self.peek(store, key), True
+            record = self.peek(store, key)
+            is_current = True
 
     async def link(
         self, store: str, key: str, stamp: int, before: bytes, value: bytes, timeout_s: float

@@ -269,7 +269,8 @@ class Cache(PublicApi):
                 while more:
                     command = commands.delete_prefix(prefix, self._ns)
                     _, _, answer = await self._group.propose(command, 64, timeout)
-                    more, outcome.may_be_applied = bool(answer[2]), True
+                    more = bool(answer[2])
+                    outcome.may_be_applied = True
         self._counts["invalidated"] += 1
 
     # --- look-ups ---------------------------------------------------------------------------------

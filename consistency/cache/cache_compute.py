@@ -80,7 +80,8 @@ class CacheComputations:
                     key, flight, lease, lookup=lookup, depends_on=seen
                 )
             except StorageFull:
-                started, is_full = None, True
+                started = None
+                is_full = True
             finally:
                 begun()
             if started is None or not started.held:
@@ -147,7 +148,8 @@ class CacheComputations:
         failed: bool = False,
     ) -> Entry:
         lifetime_s = ttl_s * (1 - self.options.jitter_ratio * self.group.rng.random())
-        at_ms, ttl_ms = self.reader.now_ms(), max(1, int(lifetime_s * 1000))
+        at_ms = self.reader.now_ms()
+        ttl_ms = max(1, int(lifetime_s * 1000))
         host = self.group.host_id
         return Entry(encoded, failed, at_ms, ttl_ms, int(stale_s * 1000), host, tuple(seen))
 

@@ -127,7 +127,8 @@ class CacheWatcher:
             self._tell(key, None, 0)
 
     def _on_event(self, event: Event) -> None:
-        mark, key = event.key[:1], event.key[1:]
+        mark = event.key[:1]
+        key = event.key[1:]
         record = records.decode(event.value) if event.kind == "put" else None
         if mark == ENTRY_MARK:
             if isinstance(record, Entry):

@@ -40,7 +40,8 @@ class Index:
 
     def limit(self, *, entries_max: int, bytes_max: int) -> None:
         """Change the size limits."""
-        self._entries_max, self._bytes_max = entries_max, bytes_max
+        self._entries_max = entries_max
+        self._bytes_max = bytes_max
 
     def __len__(self) -> int:
         return len(self._kept)
@@ -86,7 +87,8 @@ class Index:
     def clear(self) -> None:
         self._kept.clear()
         self._due.clear()
-        self.size_bytes, self._crowded_at = 0, None
+        self.size_bytes = 0
+        self._crowded_at = None
 
     def touch(self, key: str) -> None:
         """Mark the entry as recently used."""

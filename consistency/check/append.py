@@ -89,7 +89,8 @@ def _anomalies(operations: Sequence[Operation]) -> list[Anomaly]:
 def _take_apart(op: Operation) -> Txn:
     txn = Txn(op)
     for step, answer in zip(*_steps(op), strict=True):
-        what, key = step[0], step[1]
+        what = step[0]
+        key = step[1]
         if what == "append":
             txn.appends.setdefault(key, []).append(freeze(step[2]))
         elif op.outcome == "ok":

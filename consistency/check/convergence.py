@@ -152,7 +152,8 @@ def _collection(one: KeyHistory, *, remove_wins: bool) -> Iterator[Anomaly]:
     for read in one.finals:
         shown = Counter(map(freeze, elements(read)))
         for element, times in shown.items():
-            mine, gone = adds.get(element, []), removes.get(element, [])
+            mine = adds.get(element, [])
+            gone = removes.get(element, [])
             yield from _extra(read, element, times, mine)
             done = [op for op in gone if op.outcome == "ok"]
             if mine and all(

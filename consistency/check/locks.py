@@ -67,7 +67,8 @@ def _grows(
                 highest = ended
         if highest is None:
             continue
-        mine, before = tokens[op], tokens[highest]
+        mine = tokens[op]
+        before = tokens[highest]
         if mine < before or (strictly and mine == before):
             text = f"{cite(op)} has token {mine}, but the earlier {cite(highest)} had {before}"
             yield Anomaly(kind, text, (highest, op))

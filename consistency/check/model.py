@@ -27,7 +27,8 @@ class Compiled(NamedTuple):
 
     def calls(self) -> list[Call]:
         nothing = [None] * len(self.codes)
-        needs, gives = self.needs or nothing, self.gives or nothing
+        needs = self.needs or nothing
+        gives = self.gives or nothing
         return [
             Call(op.invoked, op.ended, self.codes[i], self.reads[i], needs[i], gives[i])
             for i, op in enumerate(self.operations)

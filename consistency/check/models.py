@@ -85,7 +85,8 @@ def check(model: str, history: History, options: Options | None = None) -> Verdi
     """
     if model not in CHECKERS:
         raise UsageError(f"there is no model {model!r}: choose one of {', '.join(CHECKERS)}")
-    evaluate, settings = CHECKERS[model], options or Options()
+    evaluate = CHECKERS[model]
+    settings = options or Options()
     verdict = evaluate(history, settings)
     if verdict.verdict == "broken":
         verdict.counterexample = _shown(evaluate, settings, history, verdict)
@@ -99,7 +100,8 @@ def _shown(
 
     It is the checker's own example if that suffices, and otherwise a shrunk copy of the history.
     """
-    kind, example = verdict.anomalies[0].kind, verdict.counterexample
+    kind = verdict.anomalies[0].kind
+    example = verdict.counterexample
 
     def fails(operations: Sequence[Operation]) -> bool:
         return kind in evaluate(history.only(operations), options).kinds

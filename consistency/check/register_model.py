@@ -127,7 +127,8 @@ def code(op: Operation, numbers: ValueInterner) -> RegisterCode:
         return (READ, numbers.of(op.result), 0)
     if op.f == "write":
         return (WRITE, numbers.of(op.value), 0)
-    expected, new = numbers.of(op.value[0]), numbers.of(op.value[1])
+    expected = numbers.of(op.value[0])
+    new = numbers.of(op.value[1])
     if op.outcome != "ok":
         return (MAYBE, expected, new)
     return (KEPT if op.result is False else SWAP, expected, new)

@@ -172,9 +172,11 @@ class _Checker:
             return
         self._keeps(session, op, seen)
         if op.shown is None:
-            owed, found = seen, self._newly_seen(session, op.key, seen)
+            owed = seen
+            found = self._newly_seen(session, op.key, seen)
         else:
-            owed, found = op.shown, self._shown(op.key, op.shown)
+            owed = op.shown
+            found = self._shown(op.key, op.shown)
         for written in found:
             self._take_over(session, op, seen, written)
         session.owe(

@@ -157,7 +157,8 @@ def wrong_count(read: Operation, updates: Sequence[Operation], *, final: bool) -
             must += amount(op)
         else:
             may.append(amount(op))
-    low, high = must + sum(a for a in may if a < 0), must + sum(a for a in may if a > 0)
+    low = must + sum(a for a in may if a < 0)
+    high = must + sum(a for a in may if a > 0)
     if low <= read.result <= high and _reachable(read.result - must, may):
         return []
     kind = "lost-update" if read.result < low else "phantom-count"

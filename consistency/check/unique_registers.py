@@ -43,9 +43,11 @@ class _Cluster:
 
     def add(self, op: Operation) -> None:
         if op.ended < self.low:
-            self.low, self.first = op.ended, op
+            self.low = op.ended
+            self.first = op
         if op.invoked > self.high:
-            self.high, self.last = op.invoked, op
+            self.high = op.invoked
+            self.last = op
 
     def operations(self) -> tuple[Operation, ...]:
         return tuple(filter(None, (self.writer, self.first, self.last)))

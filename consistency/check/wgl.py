@@ -80,17 +80,21 @@ class _Lists:
 
     def lift(self, call: int, back: int) -> None:
         """Unlink a call and its return."""
-        following, previous = self.next, self.previous
-        before, behind = previous[call], following[call]
+        following = self.next
+        previous = self.previous
+        before = previous[call]
+        behind = following[call]
         following[before] = behind
         previous[behind] = before
-        before, behind = previous[back], following[back]
+        before = previous[back]
+        behind = following[back]
         following[before] = behind
         previous[behind] = before
 
     def unlift(self, call: int, back: int) -> None:
         """Undo `lift`."""
-        following, previous = self.next, self.previous
+        following = self.next
+        previous = self.previous
         following[previous[back]] = back
         previous[following[back]] = back
         following[previous[call]] = call
@@ -109,7 +113,9 @@ def search(calls: Sequence[Call], initial: State, step: Step, steps_max: int = S
     maybe = [i for i in by_call if calls[i].ended == NEVER]
     lists = _Lists(calls, known)
     following = lists.next
-    operation, position, return_of = lists.operation, lists.position, lists.return_of
+    operation = lists.operation
+    position = lists.position
+    return_of = lists.return_of
     codes = [calls[i].code for i in known]
     pure = [calls[i].pure for i in known]
     needs = [calls[i].needs for i in known]
@@ -118,7 +124,8 @@ def search(calls: Sequence[Call], initial: State, step: Step, steps_max: int = S
     tracked = all(call.pure or call.gives is not None for call in calls)
     # For each state, count the pending operations that require it and that produce it.
     states = (None, initial, *needs, *gives, *maybe_gives)
-    needed, given = dict.fromkeys(states, 0), dict.fromkeys(states, 0)
+    needed = dict.fromkeys(states, 0)
+    given = dict.fromkeys(states, 0)
     for wanted, more in zip(needs, gives, strict=True):
         needed[wanted] += 1
         given[more] += 1
@@ -126,12 +133,16 @@ def search(calls: Sequence[Call], initial: State, step: Step, steps_max: int = S
         given[more] += 1
     maybe_codes = [calls[i].code for i in maybe]
     maybe_from = [calls[i].invoked for i in maybe]
-    count, maybe_count, head = len(known), len(maybe), 2 * len(known)
+    count = len(known)
+    maybe_count = len(maybe)
+    head = 2 * len(known)
 
     seen: set[tuple[int, int, int, State]] = set()
     stack: list[tuple[int, int, State, int, int, int]] = []
     state, base, bits, taken = initial, 0, 0, 0
-    entry, unknown, pure_pass = following[head], 0, True
+    entry = following[head]
+    unknown = 0
+    pure_pass = True
     done = deepest = steps = 0
     stuck = -1
     while done < count:
@@ -145,7 +156,8 @@ def search(calls: Sequence[Call], initial: State, step: Step, steps_max: int = S
             if after is None:
                 entry = following[entry]
                 continue
-            new_base, new_bits = base, bits | 1 << (i - base)
+            new_base = base
+            new_bits = bits | 1 << (i - base)
             if new_bits & 1:
                 full = (new_bits ^ (new_bits + 1)).bit_length() - 1
                 new_base += full
@@ -158,7 +170,9 @@ def search(calls: Sequence[Call], initial: State, step: Step, steps_max: int = S
                     continue
                 seen.add(configuration)
             stack.append((entry, PURE if pure_pass else IMPURE, state, base, bits, taken))
-            state, base, bits = after, new_base, new_bits
+            state = after
+            base = new_base
+            bits = new_bits
             done += 1
             if tracked:
                 needed[needs[i]] -= 1
@@ -168,14 +182,18 @@ def search(calls: Sequence[Call], initial: State, step: Step, steps_max: int = S
             if pure_pass:
                 entry = goes_on if goes_on != return_of[i] else following[goes_on]
             else:
-                entry, unknown, pure_pass = following[head], 0, True
+                entry = following[head]
+                unknown = 0
+                pure_pass = True
             continue
         if pure_pass:  # no more pure calls match this state
-            entry, pure_pass = following[head], False
+            entry = following[head]
+            pure_pass = False
             continue
         # A return: later calls must wait, but unknown operations may take effect before it.
         if done >= deepest:
-            deepest, stuck = done, -1 - i
+            deepest = done
+            stuck = -1 - i
         limit = position[entry]
         while unknown < maybe_count and maybe_from[unknown] < limit:
             if not taken >> unknown & 1:
@@ -203,7 +221,8 @@ def search(calls: Sequence[Call], initial: State, step: Step, steps_max: int = S
                         needed[needs[i]] += 1
                         given[gives[i]] += 1
             if how < 0:
-                entry, unknown = following[entry], 0
+                entry = following[entry]
+                unknown = 0
             else:
                 unknown = how + 1
                 given[maybe_gives[how]] += 1
@@ -211,7 +230,10 @@ def search(calls: Sequence[Call], initial: State, step: Step, steps_max: int = S
         seen.add(configuration)
         stack.append((entry, unknown, state, base, bits, taken))
         given[maybe_gives[unknown]] -= 1
-        state, taken = after, taken | 1 << unknown
-        entry, unknown, pure_pass = following[head], 0, True
+        state = after
+        taken = taken | 1 << unknown
+        entry = following[head]
+        unknown = 0
+        pure_pass = True
     order = [known[operation[e]] if how < 0 else maybe[how] for e, how, *_ in stack]
     return Search(True, steps, tuple(order))

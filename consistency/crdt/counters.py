@@ -68,9 +68,11 @@ class _Counter(DotStore[Entry]):
                 return None
             total = -total
         spans_of = self.context.spans
-        entries, spans = self.dots.get(actor), spans_of.get(actor)
+        entries = self.dots.get(actor)
+        spans = spans_of.get(actor)
         if spans is None:
-            self.dots[actor], spans_of[actor] = {seq: (seq, total, 0, 0)}, (seq - 1, seq)
+            self.dots[actor] = {seq: (seq, total, 0, 0)}
+            spans_of[actor] = (seq - 1, seq)
             return [self.code, actor, seq - 1, 1, 0, 0, total]
         if entries is None or len(entries) != 1 or len(spans) != 2 or seq <= spans[1]:
             return None
@@ -79,7 +81,8 @@ class _Counter(DotStore[Entry]):
         total += before
         if floor_seq or total.bit_length() > TOTAL_BITS_MAX:
             return None
-        entries[first], spans_of[actor] = (seq, total, 0, 0), (spans[0], seq)
+        entries[first] = (seq, total, 0, 0)
+        spans_of[actor] = (spans[0], seq)
         return [self.code, actor, first - 1, seq - first + 1, 0, 0, total]
 
     def brief(self) -> list[Any]:
@@ -117,27 +120,31 @@ class _Counter(DotStore[Entry]):
             return None
         if not (type(below) is type(total) is int):
             return None
-        first, high = low + 1 + above, low + length
+        first = low + 1 + above
+        high = low + length
         last = high - below
         if code != self.code or above < 0 or below < 0 or high > GREATEST_SEQ:
             return None
         if total.bit_length() > TOTAL_BITS_MAX or (total < 0 and not self.signed):
             return None
         spans_of = self.context.spans
-        held, own = self.dots.get(actor), spans_of.get(actor)
+        held = self.dots.get(actor)
+        own = spans_of.get(actor)
         if own is None:
             if cut is None or not cut.get(actor, 0) <= low < first <= last:
                 return None
             if len(wire) != BRIEF_PARTS or type(code) is not int or not 0 < actor <= GREATEST_ACTOR:
                 return None
-            self.dots[actor], spans_of[actor] = {first: (last, total, 0, 0)}, (low, high)
+            self.dots[actor] = {first: (last, total, 0, 0)}
+            spans_of[actor] = (low, high)
             return True
         if held is None or len(held) != 1 or len(own) != 2 or not own[0] <= low <= own[1] < high:
             return None
         mine = held.get(first)
         if mine is None or mine[2] or not first <= mine[0] < last:
             return None
-        held[first], spans_of[actor] = (last, total, 0, 0), (own[0], high)
+        held[first] = (last, total, 0, 0)
+        spans_of[actor] = (own[0], high)
         return True
 
     def _operate_slowly(self, op: str, args: list[Any], actor: int, seq: int, stamp: int) -> Self:
@@ -192,9 +199,12 @@ class _Counter(DotStore[Entry]):
             delta.dots[actor] = dict(entries)
 
     def join_store(self, other: DotStore[Entry]) -> bool:
-        dots, others, changed = self.dots, other.dots, False
+        dots = self.dots
+        others = other.dots
+        changed = False
         for actor, spans in other.context.spans.items():
-            held, theirs = dots.get(actor, {}), others.get(actor, {})
+            held = dots.get(actor, {})
+            theirs = others.get(actor, {})
             if held.keys() != theirs.keys():
                 for first in [at for at in held if at not in theirs and inside(spans, at)]:
                     self.drop_dot(actor, first)
@@ -240,10 +250,13 @@ class _Counter(DotStore[Entry]):
 
     def body(self, names: Mapping[int, int], *, alive: bool = False) -> list[Any]:
         out: list[Any] = []
-        dots, spans_of = self.dots, self.context.spans
+        dots = self.dots
+        spans_of = self.context.spans
         for actor in sorted(dots) if len(dots) > 1 else dots:
-            held, spans = dots[actor], spans_of[actor]
-            low, high = spans[0] + 1, spans[-1]
+            held = dots[actor]
+            spans = spans_of[actor]
+            low = spans[0] + 1
+            high = spans[-1]
             for first in sorted(held) if len(held) > 1 else held:
                 last, total, floor_seq, floor = held[first]
                 if alive and last == floor_seq:
@@ -275,7 +288,8 @@ class _Counter(DotStore[Entry]):
         self, entry: list[Any], high: int, first: int, last: int
     ) -> tuple[int, int, int]:
         total = whole(entry[3], "a total", TOTAL_BITS_MAX)
-        floor_seq, floor = 0, 0
+        floor_seq = 0
+        floor = 0
         if len(entry) == 6:
             floor_seq = high - natural(entry[4], "the reset seq of an entry")
             floor = whole(entry[5], "a floor", TOTAL_BITS_MAX)

@@ -75,7 +75,9 @@ def portion(
     phases = (cut.updates,) if seen is None else (cut.updates, cut.gone, cut.resets)
     (phase, actor, seq), end = after, None
     while phase < len(phases) and (end := cut.walk(phases[phase], actor, seq)) is None:
-        phase, actor, seq = phase + 1, 0, 0
+        phase = phase + 1
+        actor = 0
+        seq = 0
     cut.settle()
     return DeltaChunk(cut.part, end and (phase, *end))
 
@@ -84,7 +86,8 @@ class _ChunkBuilder:
     """Builds one portion."""
 
     def __init__(self, crdt: Crdt, bytes_max: int, seen: dict[int, Spans]) -> None:
-        self._whole, self._seen = crdt, seen
+        self._whole = crdt
+        self._seen = seen
         self._leaves = list(_leaves(crdt))
         self._counters = [leaf for leaf in self._leaves if type(leaf[1]) in (GCounter, PnCounter)]
         self._bytes_max = bytes_max
@@ -107,7 +110,8 @@ class _ChunkBuilder:
 
     def updates(self, actor: int, low: int) -> int | None:
         """Add the dots that the receiver has not seen, and mutable payloads that may be newer."""
-        spans, seen = self._whole.context.spans[actor], self._seen.get(actor, ())
+        spans = self._whole.context.spans[actor]
+        seen = self._seen.get(actor, ())
         end: int | None = None
         for seq, (path, leaf) in _alive(self._leaves, actor, low, skip=seen):
             payload = leaf.dots[actor][seq]
@@ -124,7 +128,8 @@ class _ChunkBuilder:
 
     def gone(self, actor: int, low: int) -> int | None:
         """Add the dots that the receiver has seen and that are no longer live."""
-        spans, seen = self._whole.context.spans[actor], self._seen.get(actor, ())
+        spans = self._whole.context.spans[actor]
+        seen = self._seen.get(actor, ())
         if not seen or low >= spans[-1]:
             return None
         both = common(common(spans, (low, spans[-1])), seen)

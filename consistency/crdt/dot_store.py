@@ -88,9 +88,11 @@ class DotStore[P](Crdt):
 
     def join_store(self, other: DotStore[P]) -> bool:
         changed = self._drop_seen(other) if self.dots else False
-        mine, dots = self.context.spans, self.dots
+        mine = self.context.spans
+        dots = self.dots
         for actor, held in other.dots.items():
-            spans, ours = mine.get(actor), dots.get(actor)
+            spans = mine.get(actor)
+            ours = dots.get(actor)
             for seq, payload in held.items():
                 if ours is not None and seq in ours:
                     if self.same_dot(actor, seq, ours[seq], payload):
@@ -104,10 +106,13 @@ class DotStore[P](Crdt):
 
     def _drop_seen(self, other: DotStore[P]) -> bool:
         """Drop what the other side has seen and no longer holds."""
-        dots, mine, theirs = self.dots, self.context.spans, other.context.spans
+        dots = self.dots
+        mine = self.context.spans
+        theirs = other.context.spans
         dropped = False
         for actor in list(dots if len(dots) < len(theirs) else theirs):
-            held, spans = dots.get(actor), theirs.get(actor)
+            held = dots.get(actor)
+            spans = theirs.get(actor)
             if held is None or spans is None or spans[0] >= mine[actor][-1]:
                 continue
             kept = other.dots.get(actor, {})
@@ -140,7 +145,8 @@ class DotStore[P](Crdt):
         later step from the previous number.
         """
         out: list[Any] = []
-        pack, spans = self.pack, self.context.spans
+        pack = self.pack
+        spans = self.context.spans
         for actor in sorted(self.dots):
             held = self.dots[actor]
             at = spans[actor][-1]

@@ -98,7 +98,8 @@ class OrMap(Crdt):
 
     def operate(self, op: str, args: list[Any], actor: int, seq: int, stamp: int) -> Self:
         delta = super().operate(op, args, actor, seq, stamp)
-        self.touched, self.fresh = None, False
+        self.touched = None
+        self.fresh = False
         return delta
 
     def apply_op(
@@ -109,7 +110,8 @@ class OrMap(Crdt):
         elif op == "remove":
             _check_key(args[0])
             self._reset(args, actor, seq, stamp, delta)
-            delta.touched, delta.fresh = frozenset(args), True
+            delta.touched = frozenset(args)
+            delta.fresh = True
         else:
             self._reset(list(self.children), actor, seq, stamp, delta)
 
@@ -126,7 +128,8 @@ class OrMap(Crdt):
         child.apply_op(op, args, actor, seq, stamp, part)
         self._keep(key, child)
         delta._keep(key, part)
-        delta.touched, delta.fresh = frozenset((key,)), True
+        delta.touched = frozenset((key,))
+        delta.fresh = True
 
     def _reset(self, keys: Iterable[str], actor: int, seq: int, stamp: int, delta: OrMap) -> None:
         for key in keys:
@@ -151,14 +154,16 @@ class OrMap(Crdt):
     def join_store(self, other: OrMap) -> bool:
         keys: Iterable[str] | None = other.touched
         if other.touched is None or self.touched is None:
-            self.touched, self.fresh = None, False
+            self.touched = None
+            self.fresh = False
         else:
             self.touched |= other.touched  # the join of two deltas is still a delta
         if keys is None:
             keys = dict.fromkeys((*self.children, *other.children))
         changed = False
         for key in keys:
-            ours, theirs = self.children.get(key, {}), other.children.get(key, {})
+            ours = self.children.get(key, {})
+            theirs = other.children.get(key, {})
             for code in {*ours, *theirs}:
                 made = BY_CODE[code]
                 child = ours.get(code) or made(self.context)

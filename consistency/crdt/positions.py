@@ -22,7 +22,9 @@ Place = tuple[int, ...]
 
 LEVEL: Final = 6
 SPACE: Final = 1 << 32
-_KEY, _SEQ, _SIDE = 3, 4, 5
+_KEY = 3
+_SEQ = 4
+_SIDE = 5
 
 
 def between(left: Place, right: Place, actor: int, first: int, count: int) -> list[Place]:
@@ -31,7 +33,8 @@ def between(left: Place, right: Place, actor: int, first: int, count: int) -> li
     The items have the dots (actor, first), (actor, first + 1), ... and share one run.
     """
     seqs = range(first, first + count)
-    run_left, run_right = left[:-3], right[:-3]
+    run_left = left[:-3]
+    run_right = right[:-3]
     ends = bool(left) and left[-LEVEL + 1] == actor
     begins = bool(right) and right[-LEVEL + 1] == actor
     if ends and begins and run_left == run_right:

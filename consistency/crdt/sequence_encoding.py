@@ -47,7 +47,9 @@ def write_items(
     groups: list[list[Any]] = []
     before: Place = ()
     for place in order:
-        run, key, seq = place[:-3], place[-3], place[-2]
+        run = place[:-3]
+        key = place[-3]
+        seq = place[-2]
         if before and before[:-3] == run:
             step = key - before[-3]
             group = groups[-1]
@@ -176,7 +178,9 @@ def _check_total(groups: list[Any], paths: list[Place]) -> None:
 
 def _read_group(group: list[Any], paths: list[Place]) -> Iterator[tuple[Place, Any]]:
     number: int = group[0]
-    path, key, seq = paths[number], 0, 0
+    path = paths[number]
+    key = 0
+    seq = 0
     for at, (step, seq_step, item) in enumerate(batched(group[1:], 3, strict=True)):
         if not at:
             key = _unspaced(step)

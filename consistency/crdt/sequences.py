@@ -86,7 +86,9 @@ class Sequence(DotStore[Item]):
 
     def settle(self) -> None:
         """Bring `order` up to date with `cells`."""
-        order, added, gone = self.order, self._added, self._gone
+        order = self.order
+        added = self._added
+        gone = self._gone
         if len(added) + len(gone) > _FEW:
             kept = [place for place in order if place not in gone] if gone else order
             self.order = sorted(kept + added)
@@ -136,7 +138,8 @@ class Sequence(DotStore[Item]):
             self.settle()
 
     def _insert(self, at: int, items: Items[Any], actor: int, seq: int, delta: Sequence) -> None:
-        size, order = len(self.order), self.order
+        size = len(self.order)
+        order = self.order
         if size + len(items) > SEQUENCE_ITEMS_MAX:
             raise LimitExceeded(f"a sequence has at most {SEQUENCE_ITEMS_MAX} items")
         values = [element_bytes(item, ELEMENT_BYTES_MAX, "an item") for item in items]

@@ -176,7 +176,8 @@ class TwoPhaseSet(Elements):
             self.remove_all(delta.context)
             return
         element = _bytes_of(op, args[0])
-        alive, gone = _ALIVE + element, _gone(element)
+        alive = _ALIVE + element
+        gone = _gone(element)
         if gone in self.elements:
             return
         if op == "add":

@@ -46,7 +46,8 @@ class FoldRunner:
     ) -> Any:
         """See `EventLog.rebuild`."""
         start = codec.encode_value(initial)
-        view, fold_id = STRONG if how.strong else "all", None
+        view = STRONG if how.strong else "all"
+        fold_id = None
         if name and fold_version is not None:
             fold_id = snapshot_policy.fold_id(name, fold_version, view, start)
         kept = await self._snapshots(fold_id, how) if fold_id else []
@@ -54,8 +55,10 @@ class FoldRunner:
         version: Version = dict(base.version) if base else {}
         state = codec.decode_value(base.state if base else start)
         self.counts["snapshots_used"] += base is not None
-        folded, due = 0, self._every
-        last, made = None, list[Snapshot]()
+        folded = 0
+        due = self._every
+        last = None
+        made = list[Snapshot]()
         may_save = fold_id is not None
         async with aclosing(self._reading.walk(dict(version), target, how)) as walk:
             async for event, counts in walk:
@@ -63,7 +66,8 @@ class FoldRunner:
                     may_save = self._leave_out(event)
                 elif counts:
                     state = fold(state, event)
-                version[event.strand], last = event.number, event
+                version[event.strand] = event.number
+                last = event
                 self.counts["folded"] += 1
                 folded += 1
                 if folded >= due and may_save:

@@ -154,7 +154,9 @@ class LocalEventWriter:
             return
         name = f"{mine}{storage.stamp(0):x}"
         await storage.add(self._keys.strands, name, {"consistency": "crdt"})
-        self.name, self._next, self._folders_lost = name, 1, folders_lost
+        self.name = name
+        self._next = 1
+        self._folders_lost = folders_lost
 
     def _go_on(self, name: str) -> None:
         """Find the end of a complete local strand."""
@@ -164,7 +166,8 @@ class LocalEventWriter:
 
         end = last_present(lambda number: row(number) is not None)
         last = from_row(self._keys.log, name, end, row(end) if end else None)
-        self.name, self._next = name, end + 1
+        self.name = name
+        self._next = end + 1
         self._last_stamp = last.stamp if last else 0
 
 

@@ -92,7 +92,8 @@ class _TypedEvents(AsyncGenerator[Event[V]]):
     """Converts the values of a watch. A plain generator would end at the first wrong one."""
 
     def __init__(self, events: AsyncGenerator[Event], kind: type[V]) -> None:
-        self._events, self._kind = events, kind
+        self._events = events
+        self._kind = kind
 
     async def asend(self, value: None) -> Event[V]:
         event = await anext(self._events)
@@ -256,7 +257,8 @@ class EventLog:
         is_whole = isinstance(expected, Mapping)
         if not is_whole and expected is not None and (type(expected) is not int or expected < 0):
             raise UsageError(f"expected_version is an int of 0 or more, not {expected!r}")
-        session, first = check_session(options.get("session"), f"log {self.name!r}"), None
+        session = check_session(options.get("session"), f"log {self.name!r}")
+        first = None
         group = self._storage.group
         seconds = group.seconds(timeout)
         left_s = countdown(group.clock, seconds)
@@ -349,7 +351,8 @@ class EventLog:
         async def fetch() -> list[Event]:
             start = await (self._start(from_, how) if after is None else self._after(after, how))
             target = await self._target(to, how)
-            found, budget = list[Event](), PageBudget(ALL_ROWS)
+            found = list[Event]()
+            budget = PageBudget(ALL_ROWS)
             async with aclosing(self._reading.walk(start, target, how)) as walk:
                 async for event, counts in walk:
                     self._saw(event)
@@ -440,7 +443,8 @@ class EventLog:
             Stopped: The host has stopped.
             Unavailable: The read level could not be satisfied.
         """
-        kind, events = check_type(type), self._watch(from_, after, level, session)
+        kind = check_type(type)
+        events = self._watch(from_, after, level, session)
         return events if kind is None else _TypedEvents(events, kind)
 
     async def _watch(

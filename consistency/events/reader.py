@@ -204,7 +204,8 @@ class LogReader:
         holds the IDs from the reader's earlier walks.
         """
         heap: list[tuple[tuple[int, str, int], Event]] = []
-        passed, shown = dict(after), shown or RecentIds()
+        passed = dict(after)
+        shown = shown or RecentIds()
 
         async def push_next(strand: str, number: int) -> None:
             event = await self.get(strand, number + 1, how)
@@ -254,7 +255,8 @@ class LogReader:
             event = await self.get(strand, number, how)
             return event is not None and event.stamp < stamp
 
-        low, high = 0, 1
+        low = 0
+        high = 1
         while await is_older(high):
             low, high = high, high * 2
         while high - low > 1:

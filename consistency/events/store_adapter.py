@@ -27,7 +27,9 @@ class BaseLogStorage:
 
     def __init__(self, plane: StoreContext, store: str, group: Group) -> None:
         self._plane = plane
-        self.host, self.store, self.group = plane.host_id, store, group
+        self.host = plane.host_id
+        self.store = store
+        self.group = group
 
     @property
     def actor(self) -> int:

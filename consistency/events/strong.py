@@ -205,12 +205,14 @@ class StrongStrand:
 
     async def _try(self, batch: list[_PendingAppend], head: _Head, left: float) -> bool:
         """Propose one transaction against `head`, and return whether the head still matched."""
-        stamp, number = head.stamp, head.number
+        stamp = head.stamp
+        number = head.number
         events: list[Event] = []
         then: list[commands.Command] = []
         compares = [commands.compare(self._keys.head, "mod", "=", head.revision, self._ns)]
         for one in batch:
-            stamp, number = self._storage.stamp(max(stamp, one.event.stamp)), number + 1
+            stamp = self._storage.stamp(max(stamp, one.event.stamp))
+            number = number + 1
             event = one.event._replace(strand=STRONG, stamp=stamp, number=number)
             events.append(event)
             then.append(self._put(self._keys.event(STRONG, number), to_row(event)))

@@ -22,7 +22,9 @@ class FetchStep:
     what = "part"
 
     def __init__(self, store: str, key: str, rest: list[Step]) -> None:
-        self._store, self._key, self._rest = store, key, rest
+        self._store = store
+        self._key = key
+        self._rest = rest
         self._after = START
         self._seen: bytes | None = None
 
@@ -55,7 +57,9 @@ class ContextStep:
     what = "seen"
 
     def __init__(self, store: str, key: str, beside: Step | None) -> None:
-        self._store, self._key, self._beside = store, key, beside
+        self._store = store
+        self._key = key
+        self._beside = beside
 
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
         return {"store": self._store, "key": self._key}, self._beside
@@ -129,7 +133,9 @@ class CollectedStep:
     what = "push"
 
     def __init__(self, store: str, keys: list[str], cut: Any) -> None:
-        self._store, self._keys, self._cut = store, keys, cut
+        self._store = store
+        self._keys = keys
+        self._cut = cut
 
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
         return {"store": self._store, "states": [], "gone": self._keys, "cut": self._cut}, None

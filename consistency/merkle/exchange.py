@@ -41,8 +41,10 @@ class Exchange:
         rng: random.Random,
         config: ExchangeConfig | None = None,
     ) -> None:
-        self._data, self._send = data, send
-        self._clock, self._scheduler = clock, scheduler
+        self._data = data
+        self._send = send
+        self._clock = clock
+        self._scheduler = scheduler
         self.settings = config or ExchangeConfig()
         self._pacer = Pacer(clock, self.settings.rate_bytes_s, self.settings.burst_bytes)
         self._hashing = TreeHasher(data, scheduler, lambda: self._running)

@@ -23,7 +23,9 @@ class TreeHasher:
     """Hashes the trees of `data` in slices, for as long as `is_running()`."""
 
     def __init__(self, data: Replica, scheduler: Scheduler, is_running: Callable[[], bool]) -> None:
-        self._data, self._scheduler, self._is_running = data, scheduler, is_running
+        self._data = data
+        self._scheduler = scheduler
+        self._is_running = is_running
 
     def then(self, stores: Iterable[str], done: Done) -> None:
         """Hash the changed pages of `stores`, then call `done`: at once if there are few.
@@ -39,7 +41,8 @@ class TreeHasher:
             applied = dict(self._data.applied)
         keys_max = SETTLED_MAX_KEYS if turns < SETTLING_MAX_TURNS else None
         is_settled = self._data.settle(keys_max, resume=resume)
-        known, pages = self._data.stores(), 0
+        known = self._data.stores()
+        pages = 0
         while is_settled and left and pages < HASHED_MAX_PAGES:
             store = left.popleft()
             if store in known:

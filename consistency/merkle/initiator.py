@@ -70,7 +70,8 @@ class Pacer:
     """A token bucket that limits bytes per second."""
 
     def __init__(self, clock: Clock, rate_bytes_s: float, burst_bytes: int) -> None:
-        self._clock, self._rate = clock, rate_bytes_s
+        self._clock = clock
+        self._rate = rate_bytes_s
         self._burst_s = burst_bytes / rate_bytes_s
         self._paid_until = clock.monotonic() - self._burst_s
 

@@ -72,7 +72,8 @@ class ExchangeResponder:
             case "pull":
                 self._reply_states(self._pull(request), reply)
             case "seen":
-                store, key = messages.text_of(request, "store"), messages.text_of(request, "key")
+                store = messages.text_of(request, "store")
+                key = messages.text_of(request, "key")
                 reply({"seen": seen_here(self._view, store, key)})
             case "part":
                 self._part(request, reply)
@@ -179,7 +180,8 @@ class ExchangeResponder:
         }
 
     def _part(self, request: Message, reply: Reply) -> None:
-        store, key = messages.text_of(request, "store"), messages.text_of(request, "key")
+        store = messages.text_of(request, "store")
+        key = messages.text_of(request, "key")
         seen = messages.plain_of(request, "seen")
         after = messages.place_of(request, "after") or START
         found = None

@@ -105,7 +105,8 @@ class PullStep:
         self._store = store
         self._partitions = partitions[: messages.PARTITIONS_PER_PULL]
         self._rest = partitions[messages.PARTITIONS_PER_PULL :]
-        self._first, self._after = first, after
+        self._first = first
+        self._after = after
 
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
         body = {

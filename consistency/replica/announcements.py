@@ -99,7 +99,8 @@ class Announcements:
         self._ticks += 1
         self._is_due = False
         epoch = self.replica.key_owners.epoch
-        vector, heads = dict(self.replica.progress.applied), self.heads()
+        vector = dict(self.replica.progress.applied)
+        heads = self.heads()
         own_ms, wall_ms = times_ms = self.replica.hlc.times_ms()
         index = self.replica.progress.strong_index()
         # changes when the wall clock is set

@@ -18,7 +18,8 @@ from quorate.core.values import codec
 LOSERS_MAX = 64
 
 
-ROW, KNOWN = b"\0", b"\1"
+ROW = b"\0"
+KNOWN = b"\1"
 
 
 class ConflictFeed:

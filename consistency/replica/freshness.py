@@ -59,7 +59,8 @@ class Freshness:
             return
         member = self._members.setdefault(host, Member())
         if asked_at >= member.heads_at:
-            member.heads, member.heads_at = heads, asked_at
+            member.heads = heads
+            member.heads_at = asked_at
         if len(member.waiting) < PROBES_WAITING_MAX:
             member.waiting.append((asked_at, heads))
         self._refresh(member)

@@ -62,7 +62,8 @@ class Identity:
         """Whether updates were acknowledged from memory since the last clean shutdown."""
         self._volatile_synced = False
         self._waiting: list[tuple[int, Callable[[], None]]] = []
-        body, marked = log.meta(IDENTITY), log.meta(MARK)
+        body = log.meta(IDENTITY)
+        marked = log.meta(MARK)
         if body is not None:
             self.actor, self.retired, self.volatile = codec.loads(body)
         is_copy = restored or (bool(mark) and marked not in (None, mark.encode()))
@@ -219,7 +220,8 @@ class ActorSelector:
 
     def on_hello(self, peer: str, has: Vector, members: Iterable[str]) -> None:
         """Take a peer's report of the highest sequence numbers and the members that it knows."""
-        previous, writer = self._previous, self.writer
+        previous = self._previous
+        writer = self.writer
         if writer.actor != previous.actor and has.get(previous.actor, 0) > previous.head:
             self._report_rollback(peer)
             if self.pending:

@@ -64,7 +64,8 @@ class CopiedStates:
     def partitions(self, store: str) -> bytes:
         """Return the numbers of the store's partitions that hold keys, one byte each."""
         prefix = self.stores[store].to_bytes(2, "big")
-        found, start = bytearray(), prefix
+        found = bytearray()
+        start = prefix
         while (rows := self._engine.scan(KEYS, start, limit=1)) and rows[0][0][:2] == prefix:
             found.append(rows[0][0][2])
             start = prefix_end(rows[0][0][:3])

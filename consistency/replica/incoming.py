@@ -101,7 +101,8 @@ class UpdateReceiver:
             ) from error
 
     def _on_hello(self, peer: str, parts: dict[str, Any]) -> None:
-        heads, vector = vector_from(parts["h"]), vector_from(parts["v"])
+        heads = vector_from(parts["h"])
+        vector = vector_from(parts["v"])
         held = vector_from(parts["p"])
         highest = joined(joined(vector, held), vector_from(parts["s"]))
         members = [str(member) for member in parts["m"]]
@@ -250,7 +251,8 @@ class UpdateReceiver:
         self.replica.plan_pump()
 
     def _on_know(self, peer: str, parts: dict[str, Any]) -> None:
-        vector, heads = vector_from(parts["v"]), vector_from(parts["h"])
+        vector = vector_from(parts["v"])
+        heads = vector_from(parts["h"])
         epoch = _checked_epoch(parts["e"])
         self.clocks.on_times(peer, parts["w"])
         self.announcements.on_stores(peer, parts["u"], is_hello=False)
@@ -260,7 +262,8 @@ class UpdateReceiver:
         self._acked(peer, vector)
 
     def _on_need(self, peer: str, parts: dict[str, Any]) -> None:
-        outgoing, actor = self.replica.outgoing, parts["a"]
+        outgoing = self.replica.outgoing
+        actor = parts["a"]
         known = outgoing.peer(peer)
         if actor in self.replica.identity.own and type(parts["s"]) is int:
             known.acked[actor] = parts["s"]

@@ -117,7 +117,8 @@ class StoreStates:
 
     def define(self, definition: StoreDef) -> None:
         """Set the definition, and resolve cached siblings. Others are resolved when loaded."""
-        self.definition, self.defined = definition, True
+        self.definition = definition
+        self.defined = True
         for key, state in self.states.items():
             self._resolve(key, state)
 
@@ -204,7 +205,8 @@ class StoreStates:
 
         It stops once their memory has used up `left_bytes`, and returns the remainder.
         """
-        disk, tree = self.disk, self.tree
+        disk = self.disk
+        tree = self.tree
         for key in keys:
             if left_bytes <= 0:
                 break
@@ -283,7 +285,8 @@ class StoreStates:
     def save_pages(self) -> None:
         """Hand the changed pages of the tree to the disk's overlay."""
         for page in self.tree.take_unsaved():
-            row_key, digests = self.prefix + bytes((page,)), self.tree.page(page)
+            row_key = self.prefix + bytes((page,))
+            digests = self.tree.page(page)
             if digests.strip(b"\0"):
                 self.disk.put(MERKLE, row_key, digests)
             else:
@@ -300,7 +303,8 @@ class StoreStates:
 
     def keys(self, partition: int | None = None) -> Iterator[str]:
         """Every key, in the order of buckets; with `partition`, only its keys. Settles first."""
-        start, stop = self.prefix, self.end()
+        start = self.prefix
+        stop = self.end()
         if partition is None:
             self.settle_all()
         else:

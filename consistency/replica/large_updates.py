@@ -89,7 +89,8 @@ class StateAssembler:
     """The buffered parts of each (store, key)."""
 
     def __init__(self, bytes_max: int, silence_s: float) -> None:
-        self._bytes_max, self._silence_s = bytes_max, silence_s
+        self._bytes_max = bytes_max
+        self._silence_s = silence_s
         self._staged: dict[tuple[str, str], _PartialState] = {}
 
     def keep(self, entry: list[Any], size_bytes: int, now: float) -> bool:

@@ -141,7 +141,9 @@ class Writer:
 
     def begin(self, actor: int, head: int, logged: int) -> None:
         """Continue as `actor`, numbering updates after `head` and batches after `logged`."""
-        self.actor, self.head, self.logged = actor, head, logged
+        self.actor = actor
+        self.head = head
+        self.logged = logged
 
     def _check(self, key: str, size_bytes: int) -> None:
         self.check_caller()
@@ -207,7 +209,8 @@ class Writer:
             if entry.stamp > floor:
                 floor = entry.stamp
         stamp = stamp if stamp > floor else self.hlc.now(floor)
-        actor, seq = self.actor, self.head + 1
+        actor = self.actor
+        seq = self.head + 1
         self.head = seq
         context = {**state.context, actor: seq}
         state.entries = [new_entry((actor, seq, stamp, value, deps))]
@@ -246,7 +249,8 @@ class Writer:
             self.operate(store, key, kind, "reset", [], deps, floor)
         crdt = state.writable()
         stamp = self.hlc.now(max(floor, state.stamp))
-        seq, size_bytes = self.head + 1, crdt.delta_bytes
+        seq = self.head + 1
+        size_bytes = crdt.delta_bytes
         delta: Delta | None = crdt.operate_briefly(op, args, self.actor, seq)
         if delta is None:
             seq = self.head + crdt.dots_needed(op, args)

@@ -145,13 +145,16 @@ class StateMerger:
                 for update in run:
                     self.apply(actor, update, group)
                 continue
-            states, dirty, dead = held.states, held.dirty, held.order.dead
+            states = held.states
+            dirty = held.dirty
+            dead = held.order.dead
             on_change = self.observer(name)
             for update in run:
                 _, key, kind, seq, stamp, first, second, deps, _ = update
                 state = None if key in dead else states.get(key)
                 if kind == 0 and type(state) is RegisterState and len(state.entries) == 1:
-                    old, own = state.entries[0], state.context
+                    old = state.entries[0]
+                    own = state.context
                     merged = old.seq <= first.get(old.actor, 0) and own.get(actor, 0) < seq
                     if merged:
                         state.entries = [new_entry((actor, seq, stamp, second, deps))]

@@ -132,7 +132,8 @@ class UpdateSender:
         """Start pushing to a peer from the position that it has reported."""
         peer = self.peer(host)
         peer.greeted = True
-        peer.acked, peer.parts = dict(has), parts
+        peer.acked = dict(has)
+        peer.parts = parts
         self.rewind(peer)
 
     def on_down(self, host: str) -> None:
@@ -168,7 +169,8 @@ class UpdateSender:
     def on_parts(self, host: str, parts: Vector) -> None:
         """Record the parts of a large update that the peer has buffered."""
         peer = self.peer(host)
-        peer.last_notified, peer.parts = self.now(), parts
+        peer.last_notified = self.now()
+        peer.parts = parts
         peer.check_unacked()
 
     def hurry(self, host: str) -> bool:
@@ -193,7 +195,8 @@ class UpdateSender:
                     self._pump(peer, synced_position)
             return False
         self._route(self.routes, synced_position)
-        now, routed = self.now(), self._routed
+        now = self.now()
+        routed = self._routed
         silent_since = now - self.config.silence_s
         waiting: list[Peer] = []
         scans_all, urgent, self._urgent = now >= self._scan_at, self._urgent, {}
@@ -237,9 +240,11 @@ class UpdateSender:
 
     def _send_notices(self, waiting: list[Peer], synced_position: int) -> bool:
         """Notify the peers that are furthest behind. Return False if the limit stopped that."""
-        now, config = self.now(), self.config
+        now = self.now()
+        config = self.config
         gained = (now - self._notices_at) * config.notices_per_s
-        self._notices, self._notices_at = min(config.notices_burst, self._notices + gained), now
+        self._notices = min(config.notices_burst, self._notices + gained)
+        self._notices_at = now
         if self._notices < 1:
             return False
         for peer in sorted(waiting, key=attrgetter("sent")):
@@ -327,14 +332,16 @@ class UpdateSender:
                 and not (route and record.actor == last.actor and record.prev == last.upto)
             ):
                 yield _span(first, last, stamp_max, [])
-                first, stamp_max = None, 0
+                first = None
+                stamp_max = 0
             if route is None:
                 yield record, None
                 continue
             if route.stamp_max > stamp_max:
                 stamp_max = route.stamp_max
             if peer.host not in route.bodies:
-                first, last = first or record, record
+                first = first or record
+                last = record
                 continue
             body = route.bodies[peer.host]
             yield (
@@ -342,7 +349,8 @@ class UpdateSender:
                 if first
                 else (record, body)
             )
-            first, stamp_max = None, 0
+            first = None
+            stamp_max = 0
         if first and last:
             yield _span(first, last, stamp_max, [])
 
@@ -358,7 +366,8 @@ class UpdateSender:
 
     def _tell_gap(self, peer: Peer, actor: int) -> None:
         """Tell the peer to use anti-entropy, because the log no longer has what it needs."""
-        now, head = self.now(), self.heads().get(actor, 0)
+        now = self.now()
+        head = self.heads().get(actor, 0)
         if not peer.unacked and self.send(peer.host, message("gap", a=actor, h=head), False):
             self._counts["gaps"] += 1
             peer.hold_until = now + self.config.clock_retry_s
@@ -385,7 +394,8 @@ class UpdateSender:
 
         A repeated request for the same epoch does not restart the rescan.
         """
-        peer, own = self.peer(host), self.log.own
+        peer = self.peer(host)
+        own = self.log.own
         if peer.rescan is None or peer.rescan[0] != epoch:
             first, last = (own[0].position, own[-1].position) if own else (1, 0)
             peer.rescan = (epoch, first, last)

@@ -122,7 +122,8 @@ class ReplicationProgress:
     def buried(self, own: Iterable[int], others: Iterable[str], epoch: int) -> Vector:
         """See `StoreReplica.buried`."""
         # Reads of a key wait for every update that it names, and `ahead` may never arrive.
-        alive, highest = set(own), joined(self.applied, self.ahead)
+        alive = set(own)
+        highest = joined(self.applied, self.ahead)
         for host in others:
             report = self.reports.get(host)
             if report is None or report.epoch != epoch:

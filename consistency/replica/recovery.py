@@ -26,7 +26,9 @@ def recover(
     Returns:
         The mark, the last sequence number that was assigned, and the last that was logged.
     """
-    progress, merger, log = replica.progress, replica.merger, replica.log
+    progress = replica.progress
+    merger = replica.merger
+    log = replica.log
     own = set(replica.identity.own)
     mark = FlushCheckpoint.decode(replica.key_states.disk.get(META, MARK))
     progress.seen.update(mark.applied)

@@ -21,7 +21,8 @@ from quorate.core.errors import StorageFailed, StorageFull
 from quorate.core.storage.engine import LogEngine, Writer
 from quorate.core.system.clock import NO_TIMER, Scheduler, Timer
 
-LOG, META = "log", "meta"
+LOG = "log"
+META = "meta"
 LOG_TABLES = (LOG, META)
 PLACE_BITS = 20
 DEFER_S = 0.05
@@ -228,7 +229,8 @@ class RedoLog:
         self._note_full(full=False)
         self._counts["groups"] += 1
         self._counts["trimmed"] += len(self._dropping)
-        self._committing, self._committing_meta = [], {}
+        self._committing = []
+        self._committing_meta = {}
         if self._is_commit_late():
             self._stalled_at = self.now()
         self._busy = False
@@ -261,7 +263,8 @@ class RedoLog:
                 raise StorageFailed("the replica's log cannot be written any more")
             self._fill(writer)
             self.engine.commit_blocking()
-            self._committing, self._committing_meta = [], {}
+            self._committing = []
+            self._committing_meta = {}
             self.synced = self.group - 1
             self.on_synced(self.synced)
 

@@ -75,7 +75,8 @@ class ExchangeStates:
     def absorb(self, entries: list[list[Any]], done: Callable[[AbsorbResult], None]) -> None:
         """Validate and merge states, and quarantine unreadable ones. Raises `UsageError`."""
         parts = [part for entry in entries for part in self._assembler.take(*entry[:2])]
-        entries, has_parts = [*parts, *entries], bool(parts)
+        entries = [*parts, *entries]
+        has_parts = bool(parts)
         if len(entries) > ABSORB_ENTRIES_MAX:
             raise Malformed(f"too many states in one message: {len(entries)}")
         taken: list[tuple[list[Any], KeyState | Vector]] = []
@@ -99,7 +100,8 @@ class ExchangeStates:
         except ClockAhead as error:
             self.replica.scheduler.call_soon(partial(done, AbsorbResult(failed=str(error))))
             return
-        group, changed = self.replica.log.group, 0
+        group = self.replica.log.group
+        changed = 0
         gone: list[tuple[str, str]] = []
         logged = [
             entry
@@ -162,7 +164,8 @@ class ExchangeStates:
 
     def advance(self, vector: Vector, done: Callable[[], None]) -> None:
         """Record that an exchange has delivered all of this host's updates up to `vector`."""
-        progress, group = self.replica.progress, self.replica.log.group
+        progress = self.replica.progress
+        group = self.replica.log.group
         notification = beyond(vector, progress.seen)
         notification.pop(self.replica.writer.actor, None)
         if not notification:

@@ -82,7 +82,8 @@ class StoreReplica(ReplicaComponents):
 
     def purge(self, store: str) -> None:
         """Remove some rows of a deleted store. Without rows, remove it from `key_states`."""
-        held, disk = self.key_states.stores[store], self.key_states.disk
+        held = self.key_states.stores[store]
+        disk = self.key_states.disk
         keys = list(islice(held.keys(), REMOVED_MAX_KEYS))
         for key in keys:
             held.remove(key)
@@ -162,7 +163,8 @@ class StoreReplica(ReplicaComponents):
         return covered
 
     def _hurry_writers(self, vector: Mapping[int, int]) -> None:
-        now, progress = self.now(), self.progress
+        now = self.now()
+        progress = self.progress
         for actor, seq in vector.items():
             host = progress.actors.get(actor, self.host_id)
             if host == self.host_id or seq <= progress.seen.get(actor, 0):
@@ -287,7 +289,8 @@ class StoreReplica(ReplicaComponents):
 
     def retain(self, store: str, key: str, until: float) -> None:
         """Keep this host's copy of a key that it does not own until a monotonic time."""
-        retained, partition = self.key_states.store(store).retained, self.partition_of(store, key)
+        retained = self.key_states.store(store).retained
+        partition = self.partition_of(store, key)
         retained[partition] = max(until, retained.get(partition, 0.0))
 
     def in_use(self, store: str, partition: int) -> bool:
@@ -321,7 +324,8 @@ class StoreReplica(ReplicaComponents):
 
         The result is empty until every peer has reported under the current ring.
         """
-        ring, others = self.ring, self.key_owners.others()
+        ring = self.ring
+        others = self.key_owners.others()
         if ring is None or ring.before is not None:
             return {}
         # Former actors of this host count too: after a rollback, others have more of them.

@@ -84,9 +84,11 @@ class RegisterState:
 
     def merge(self, entries: list[RegisterEntry], context: Vector) -> bool:
         """Join with another state; True if anything changed."""
-        mine, own = self.entries, self.context
+        mine = self.entries
+        own = self.context
         if len(entries) == 1 == len(mine):  # common case: the new entry overwrites the only one
-            old, new = mine[0], entries[0]
+            old = mine[0]
+            new = entries[0]
             if old.seq <= context.get(old.actor, 0) and own.get(new.actor, 0) < new.seq:
                 self.entries = entries
                 self.context = joined(own, context)
@@ -94,7 +96,8 @@ class RegisterState:
         return self._merge_all(entries, context)
 
     def _merge_all(self, entries: list[RegisterEntry], context: Vector) -> bool:
-        mine, own = self.entries, self.context
+        mine = self.entries
+        own = self.context
         kept = [
             entry
             for entry in mine
@@ -175,7 +178,8 @@ class CrdtState:
 
     def covered_by(self, cut: Mapping[int, int]) -> bool:
         """Whether every dot that was ever seen here is within `cut`."""
-        context, beside = self.crdt.context, False
+        context = self.crdt.context
+        beside = False
         for actor in context.spans:
             if actor >= BESIDE_LOGS:
                 beside = True

@@ -67,10 +67,13 @@ class Collector:
             return
         stores = self.key_states.stores.values()
         if not self._todo and any(held.candidates for held in stores):
-            cut, marked = self.cut(), sum(held.marked for held in stores)
+            cut = self.cut()
+            marked = sum(held.marked for held in stores)
             if not cut or ((cut, marked) == (self._cut, self._marked) and not self._put_off):
                 return
-            self._cut, self._marked, self._put_off = cut, marked, False
+            self._cut = cut
+            self._marked = marked
+            self._put_off = False
             self._todo.extend((held, key) for held in stores for key in held.candidates)
         self._vain_keys = 0
         self._slice()

@@ -162,7 +162,8 @@ class RingCoordinator:
     ) -> None:
         """Record a host's status report, and its `Rebalancer.absent_holders`."""
         self.on_heard(host)
-        self._reports[host], self._holders[host] = report, holders
+        self._reports[host] = report
+        self._holders[host] = holders
 
     def has_report(self, host: str) -> bool:
         """Return whether a host has reported to this leader."""

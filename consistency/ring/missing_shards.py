@@ -153,7 +153,8 @@ class AbsentMembers:
             self._replace(shards, kept(orphans))
 
     def _replace(self, shards: ByMember, orphans: ByMember) -> None:
-        self._shards, self.orphans = shards, orphans
+        self._shards = shards
+        self.orphans = orphans
         self._saves += 1
         number = self._saves
 

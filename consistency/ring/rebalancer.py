@@ -122,14 +122,16 @@ class Rebalancer:
 
     def absent_holders(self) -> list[list[str]]:
         """Return the distinct results of `orphaned_by` for the shards of existing stores."""
-        absent, counts = self.acquisition.absent, set(self._context.data.stores().values())
+        absent = self.acquisition.absent
+        counts = set(self._context.data.stores().values())
         shards = {shard for theirs in absent.orphans.values() for shard in theirs}
         holders = {absent.holders(shard) for shard in shards if shard[0] in counts}
         return sorted(map(sorted, holders))
 
     def depends_on(self, host: str) -> bool:
         """Return whether `host` is the only member that holds some shard of an existing store."""
-        context, placement = self._context, self._context.placement
+        context = self._context
+        placement = self._context.placement
         if placement is None or len(context.members) < 2:  # the last member cannot be removed
             return False
         return any(

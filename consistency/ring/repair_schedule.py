@@ -122,8 +122,10 @@ class RepairSchedule:
 
     def _sync(self, peer: str, placement: Placement) -> None:
         """Compare the shared shards with `peer` or, after a gap, all shards held here."""
-        context, gap = self._context, peer in self._gaps
-        host, began = context.host_id, context.now()
+        context = self._context
+        gap = peer in self._gaps
+        host = context.host_id
+        began = context.now()
 
         def parts(replicas: int) -> frozenset[int]:
             if gap:
@@ -151,7 +153,8 @@ class RepairSchedule:
     def _earn(
         self, peer: str, placement: Placement, reports: list[Report], everything: bool
     ) -> None:
-        ring, host = placement.ring, self._context.host_id
+        ring = placement.ring
+        host = self._context.host_id
         if ring.before is not None:
             return
         applied = meet(dict(report.applied) for report in reports)

@@ -59,7 +59,8 @@ class ShardAcquisition:
         return partition in ready
 
     def _ready_partitions(self, replicas: int) -> frozenset[int]:
-        placement, host = self._context.placement, self._context.host_id
+        placement = self._context.placement
+        host = self._context.host_id
         if placement is None:
             return frozenset()
         held = placement.held(host, replicas)
@@ -90,7 +91,8 @@ class ShardAcquisition:
 
     def on_ring(self, placement: Placement) -> None:
         """Follow a newer ring."""
-        ring, host = placement.ring, self._context.host_id
+        ring = placement.ring
+        host = self._context.host_id
         self._epoch = ring.epoch
         self._pending, self._numbers, self._inherited = NO_SHARDS, frozenset(), {}
         self._add_replica_counts(placement)
@@ -105,7 +107,8 @@ class ShardAcquisition:
 
     def on_caught_up(self) -> None:
         """Plan the refill under the current ring. A host that it does not name needs none."""
-        context, placement = self._context, self._context.placement
+        context = self._context
+        placement = self._context.placement
         if not context.data.refill:
             return
         ring = placement.ring if placement else Ring(0, ())
@@ -194,7 +197,8 @@ class ShardAcquisition:
 
     def work(self) -> None:
         """Do whatever is possible now. Called at every tick and after every event."""
-        context, placement = self._context, self._context.placement
+        context = self._context
+        placement = self._context.placement
         if (
             not context.running
             or placement is None

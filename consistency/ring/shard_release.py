@@ -130,7 +130,8 @@ class ShardRelease:
 
     def _owns_all(self, placement: Placement) -> bool:
         """Return whether this host owns every partition, as is usual in a small cluster."""
-        host, numbers = self._context.host_id, self._context.numbers_of_replicas()
+        host = self._context.host_id
+        numbers = self._context.numbers_of_replicas()
         return all(len(placement.owned(host, number)) == PARTITIONS for number in numbers)
 
     def _foreign_partitions(self, placement: Placement) -> Iterator[tuple[str, frozenset[int]]]:

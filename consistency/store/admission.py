@@ -37,12 +37,16 @@ class _Progress:
 
     def __init__(self) -> None:
         self._speed = LinkSpeed()
-        self._done, self._seen_at, self._is_measuring = 0, 0.0, False
+        self._done = 0
+        self._seen_at = 0.0
+        self._is_measuring = False
 
     def byte_s(self, now: float, done: int, *, is_busy: bool) -> float:
         """Record the total `done`, and return the seconds per byte, or 0 if idle or unknown."""
-        began, work = self._seen_at, max(0, done - self._done)
-        self._seen_at, self._done = now, done
+        began = self._seen_at
+        work = max(0, done - self._done)
+        self._seen_at = now
+        self._done = done
         if not is_busy or now > began + PAUSE_S:
             self._is_measuring = False
         elif self._is_measuring:
@@ -74,10 +78,13 @@ class StoreBacklog:
             now: The monotonic time.
             is_forwarded: Whether the update is forwarded, and not replicated.
         """
-        open_bytes, done_bytes = self._open_bytes[host], self._answered_bytes[host]
-        peer, unacked_bytes = replica.outgoing.peers.get(host), 0
+        open_bytes = self._open_bytes[host]
+        done_bytes = self._answered_bytes[host]
+        peer = replica.outgoing.peers.get(host)
+        unacked_bytes = 0
         if peer is not None:
-            unacked_bytes, actor = peer.unacked_bytes, replica.actor
+            unacked_bytes = peer.unacked_bytes
+            actor = replica.actor
             if unacked_bytes >= BUSY_BYTES and peer.unacked[-1][1] == actor:
                 # The updates that are not pushed yet are assumed to be as large as the others.
                 came = peer.came(actor)

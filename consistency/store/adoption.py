@@ -62,7 +62,8 @@ async def owner_view(
         if core.is_home(key):
             if not await core.wait_to_cover(Past(needed), until):
                 raise _session_error(core, key)
-            view, is_sure = None, not core.absent_holders(key) or bool(core.view(key).version)
+            view = None
+            is_sure = not core.absent_holders(key) or bool(core.view(key).version)
         else:
             view, is_sure = await _ask_owner(core, rpc, key, until, needed, is_first=is_first)
         if is_sure or not is_required or not plane.has_weak_writes(core.name):

@@ -102,10 +102,12 @@ class Catalog:
         """Adopt the group's deletions, and return the storage names of the new ones."""
         deleted: list[str] = []
         for row in self._group.machine.kv_rows(KEY_PREFIX, NAMESPACE):
-            name, record = row.key.removeprefix(KEY_PREFIX), record_of(row).value
+            name = row.key.removeprefix(KEY_PREFIX)
+            record = record_of(row).value
             if name not in self.successors and is_list(record):
                 public_name, successor = record
-                self.successors[name], self._names[successor] = successor, public_name
+                self.successors[name] = successor
+                self._names[successor] = public_name
                 self._deleted_at[name] = row.mod_revision
                 self.agreed.pop(name, None)
                 deleted.append(name)
@@ -115,7 +117,8 @@ class Catalog:
         """Retire a store's storage name, once for each ID. Return whether the store existed."""
         suffix = fingerprint([name, request_id]).hex()
         stem = name.encode()[: STORE_NAME_BYTES_MAX - len(suffix) - 1].decode(errors="ignore")
-        current, successor = self.storage_name(name), f"{stem}~{suffix}"
+        current = self.storage_name(name)
+        successor = f"{stem}~{suffix}"
         if successor in self._names or self.peek(current) is None:
             return successor in self._names
         with suppress(Refused):  # a concurrent call has deleted it
@@ -158,7 +161,8 @@ class Catalog:
     def compare(self, wanted: StoreDef, agreed: StoreDef) -> None:
         """Raise `ConfigError` if `wanted` differs from the agreed definition."""
         for field in ("resolver", "replicas"):
-            mine, theirs = getattr(wanted, field), getattr(agreed, field)
+            mine = getattr(wanted, field)
+            theirs = getattr(agreed, field)
             if mine != theirs:
                 raise ConfigError(
                     f"store {wanted.name!r} was defined with {field}={theirs!r}, but this call "
@@ -186,7 +190,8 @@ class Catalog:
 def _definition(name: str, value: Any) -> StoreDef | None:
     """Parse a record, or return None if this version does not understand it."""
     record = as_dict(value)
-    resolver, replicas = record.get("resolver"), record.get("replicas")
+    resolver = record.get("resolver")
+    replicas = record.get("replicas")
     if resolver not in RESOLVERS or type(replicas) is not int or replicas < 1:
         return None
     return StoreDef(name, resolver, None, replicas)

@@ -191,7 +191,8 @@ class StoreContext(ReplicaHooks):
 
     def stable(self) -> Mapping[int, int]:
         """Return the vector of updates that every owner has on disk."""
-        replica, ring = self.replica, self.replica.ring
+        replica = self.replica
+        ring = self.replica.ring
         if ring is None or ring.before is not None:
             return {}
         hosts = {*ring.hosts, *replica.others()}

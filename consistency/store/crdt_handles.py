@@ -46,7 +46,8 @@ class Handle(PublicApi, Generic[V]):
 
     def __init__(self, store: CrdtStore, key: str, fields: tuple[str, ...] = ()) -> None:
         self.key = fields[-1] if fields else key
-        self._store, self._stored_key = store, key
+        self._store = store
+        self._stored_key = key
         self._fields = fields
         """The path through nested maps, if the CRDT is a field."""
 

@@ -125,7 +125,8 @@ class Keyspace:
 
     def holders(self, key: str) -> tuple[str, ...]:
         """Return the hosts that `wait_for` can count: also this one while it fetches its keys."""
-        plane, homes = self.plane, self.homes(key)
+        plane = self.plane
+        homes = self.homes(key)
         if (
             plane.host_id not in homes
             and plane.replica.refill
@@ -155,7 +156,8 @@ class Keyspace:
         hosts = plane.orphaned_by(*self.shard(key))
         if hosts:
             # A host that left the ring before the key was created never had it.
-            created_at, left = plane.created_at.get(self.name), departures(plane.group)
+            created_at = plane.created_at.get(self.name)
+            left = departures(plane.group)
             revision = created_at(key) if created_at else plane.catalog.defined_at(self.name)
             earlier = {host for host in left if left[host].revision < revision}
             hosts -= earlier.difference(plane.placement.ring.hosts)

@@ -26,7 +26,8 @@ class LargeMessages:
     """Both ends of chunked transfers. `ask(peer, method, args, timeout_s)` sends one request."""
 
     def __init__(self, plane: StoreContext, ask: Ask) -> None:
-        self._plane, self._ask = plane, ask
+        self._plane = plane
+        self._ask = ask
         self._kept: dict[int, bytes] = {}
         self._numbers = count(1)
 
@@ -73,7 +74,8 @@ class LargeMessages:
 
 def is_long(answer: Any) -> bool:
     """Estimate from its outer levels whether a response is too large for one message."""
-    left, waiting = LONG_BYTES, [(answer, 0)]
+    left = LONG_BYTES
+    waiting = [(answer, 0)]
     while waiting and left > 0:
         one, level = waiting.pop()
         if isinstance(one, bytes | str):

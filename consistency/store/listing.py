@@ -36,7 +36,8 @@ class Listing:
         self, prefix: str, after: str, limit: int, until: float, *, is_strong: bool
     ) -> list[str]:
         """See `Store.keys`. `limit` may be `ALL_ROWS`. Raises `UsageError` or `Unavailable`."""
-        core, plane = self._core, self._core.plane
+        core = self._core
+        plane = self._core.plane
         if limit != ALL_ROWS:
             check_limit(limit, KEYS_LIMIT_MAX_KEYS)
         if is_strong:
@@ -54,7 +55,8 @@ class Listing:
         self, prefix: str, after: str, limit: int, until: float, *, is_strong: bool
     ) -> tuple[list[str], str | None]:
         """Merge one page of every host that is needed. Returns the keys and where to continue."""
-        core, plane = self._core, self._core.plane
+        core = self._core
+        plane = self._core.plane
         await self.ready(prefix)
         is_alone = core.whole or (is_strong and not plane.has_weak_writes(core.name))
         pages = [] if is_alone else await self._of_peers(prefix, after, limit, until, is_strong)
@@ -64,7 +66,8 @@ class Listing:
         if is_alone:
             return mine, None
         last = min((page[-1] for page in (mine, *pages) if len(page) >= limit), default=None)
-        own, listed = set(mine), {key for page in pages for key in page}
+        own = set(mine)
+        listed = {key for page in pages for key in page}
         keys = sorted(key for key in own | listed if last is None or key <= last)
 
         def is_agreed(key: str) -> bool:
@@ -82,10 +85,12 @@ class Listing:
         self, prefix: str, after: str, limit: int, until: float, is_strong: bool
     ) -> list[list[str]]:
         """Return the first keys of each reachable peer. A strong listing needs every key's."""
-        core, plane = self._core, self._core.plane
+        core = self._core
+        plane = self._core.plane
 
         async def ask(peer: str) -> tuple[str, list[str]]:
-            keys, size = list[str](), min(limit, KEYS_LIMIT_MAX_KEYS)
+            keys = list[str]()
+            size = min(limit, KEYS_LIMIT_MAX_KEYS)
             while True:
                 question = [core.name, prefix, keys[-1] if keys else after, size]
                 left_s = plane.left(until) * PEER_SHARE_RATIO
@@ -109,7 +114,8 @@ class Listing:
 
         What a host has of a key that it does not own can be older than the owners' state, or newer.
         """
-        core, plane = self._core, self._core.plane
+        core = self._core
+        plane = self._core.plane
         if core.is_home(key):
             return exists_here
         past = core.after_own_update(key, Past({}, plane.strong.applied_index))
@@ -130,7 +136,8 @@ class Listing:
         Raises:
             Unavailable: The host did not answer, or no longer owns the partition.
         """
-        core, left = self._core, self._core.plane.left
+        core = self._core
+        left = self._core.plane.left
         page = await self._forward.ask(owner, KEYS, [core.name, prefix, after, limit], left(until))
         # A host that no longer owns the partition lists nothing, but it rejects a read.
         await self._forward.read(core, owner, key, "local", Past({}), left(until))
@@ -138,7 +145,8 @@ class Listing:
 
     def for_peer(self, prefix: str, after: str, limit: int) -> list[str]:
         """List the keys that this host answers for: its own, and those with no owner in reach."""
-        core, plane = self._core, self._core.plane
+        core = self._core
+        plane = self._core.plane
         if core.whole:
             return self.here(prefix, after, limit)
 
@@ -161,7 +169,9 @@ class Listing:
         self, prefix: str, after: str, limit: int, wanted: Callable[[str], bool] | None = None
     ) -> list[str]:
         """List the keys that exist on this host, optionally only those that are `wanted`."""
-        name, replica, strong = self._core.name, self._core.plane.replica, self._core.plane.strong
+        name = self._core.name
+        replica = self._core.plane.replica
+        strong = self._core.plane.strong
 
         if wanted is None and not replica.key_states.store(name).has_had_keys:
             return strong.keys(name, prefix, after, limit)
@@ -179,7 +189,8 @@ class Listing:
         wanted: Callable[[str], bool] | None,
     ) -> list[str]:
         """List the first keys of one plane that exist in the combined view of both planes."""
-        core, found = self._core, list[str]()
+        core = self._core
+        found = list[str]()
         size = min(limit, PAGE_KEYS)
         while page := page_after(after, size):
             for key in filter(wanted, page):

@@ -66,7 +66,8 @@ class LostKeys:
             Refused: Another host recorded a loss at the same time.
         """
         machine = await self._group.read_point("linearizable", None)
-        known, row = self.latest, machine.kv_get(KEY, NAMESPACE)
+        known = self.latest
+        row = machine.kv_get(KEY, NAMESPACE)
         is_recent = known and (stamp - known.stamp) >> MS_SHIFT < SAME_LOSS_MS
         if known and is_recent and set(hosts) <= set(known.hosts):
             return

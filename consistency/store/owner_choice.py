@@ -37,7 +37,8 @@ async def first_answer[T](
         except QuorateError as error:
             return error
 
-    timeouts, waiting = plane.timeouts, list(peers)
+    timeouts = plane.timeouts
+    waiting = list(peers)
     asked: dict[asyncio.Task[T | QuorateError], str] = {}
     last: Unavailable = NotCommitted("no owner is reachable")
     try:

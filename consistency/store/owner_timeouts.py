@@ -92,7 +92,8 @@ class OwnerTimeouts:
 
     def is_answering(self, peer: str) -> bool:
         """Return whether `peer` has answered within `RECENT_S`, and no answer is late."""
-        answered_at, asked_at = self._answered_at.get(peer), self._asked_at.get(peer)
+        answered_at = self._answered_at.get(peer)
+        asked_at = self._asked_at.get(peer)
         if answered_at is None or self._now() - answered_at > RECENT_S or self.is_silent(peer):
             return False
         if self._report_age_s(peer) > REPORT_AGE_MAX_S:
@@ -104,7 +105,8 @@ class OwnerTimeouts:
 
     def ping(self, peer: str) -> bool:
         """Ping `peer`, unless that was just done. Return False if nothing can be sent to it."""
-        now, pings = self._now(), self._pings.setdefault(peer, [])
+        now = self._now()
+        pings = self._pings.setdefault(peer, [])
         if pings and now - pings[-1] < PING_AGAIN_S:
             return True
         try:

@@ -113,7 +113,8 @@ class Reads:
         session = options.get("session")
         if type(session) is not Session or not options.keys() <= SESSION_ONLY:
             return None
-        plane, core = self._plane, self._core
+        plane = self._plane
+        core = self._core
         if options.get("level", "session") != "session" or not core.whole:
             return None
         check_key(key)
@@ -171,7 +172,8 @@ class Reads:
     # --- local ------------------------------------------------------------------------------------
 
     async def _local(self, key: str, until: float) -> ReadResult:
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         if core.is_home(key):
             core.refuse_orphaned(key)
             return ReadResult(core.view(key), plane.host_id)
@@ -203,7 +205,8 @@ class Reads:
         self, key: str, level: ReadLevel, past: Past, until: float, first: str = ""
     ) -> ReadResult:
         """Read here if this host catches up soon enough, and otherwise from another owner."""
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         if not await plane.wait_for_ring(until):
             raise self._stale(key)  # without a ring, this host does not know what it owns
         home = core.is_home(key)
@@ -289,13 +292,15 @@ class Reads:
         self, key: str, bound: Bounded, unreachable: tuple[str, ...], until: float
     ) -> ReadResult:
         """Read all writes of the reachable members, and what reachable owners have of others."""
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         await self._strongly_fresh(key, bound, plane.now(), until)
         asked = [host for host in plane.replica.others() if host not in unreachable]
         heads = await heads_of(plane, asked, until)
         if heads is None:
             raise self._too_old(key, bound)
-        makers, here = plane.replica.actors, {*asked, plane.host_id}
+        makers = plane.replica.actors
+        here = {*asked, plane.host_id}
         past = Past({actor: seq for actor, seq in heads.items() if makers.get(actor) in here})
         # A member may fail before its updates arrive, so each attempt has a time limit.
         limit = plane.after(ATTEMPT_S, until)
@@ -309,7 +314,8 @@ class Reads:
 
     def _within(self, bound: Bounded, started: float) -> bool:
         """Whether this host has the updates of all members, up to the bound."""
-        freshness, others = self._plane.replica.freshness, self._plane.replica.others()
+        freshness = self._plane.replica.freshness
+        others = self._plane.replica.others()
         if bound.ms is not None and freshness.fresh_at(others) < started - bound.ms / 1000:
             return False
         if bound.versions is None:

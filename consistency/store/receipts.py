@@ -101,7 +101,8 @@ class NothingDeleted(Receipt):
 
 StoreReceipt = Receipt
 """The public name of this class. `quorate.Receipt` is the receipt of `host.kv`."""
-new_receipt, new_version = maker(Receipt), maker(Version)
+new_receipt = maker(Receipt)
+new_version = maker(Version)
 
 
 class Entry(NamedTuple, Generic[V]):

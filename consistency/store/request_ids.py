@@ -105,7 +105,8 @@ class RequestIds:
             until = self._plane.after(left_s)
             return attempt(wanted._replace(until=until, request_id=request_id, retry=None))
 
-        timeout_s, retry = self._plane.left(wanted.until), wanted.retry
+        timeout_s = self._plane.left(wanted.until)
+        retry = wanted.retry
         return await group.once.again(once, timeout=timeout_s, request_id=request_id, retry=retry)
 
     async def find(self, core: Keyspace, key: str, wanted: UpdateRequest) -> FirstResult | None:
@@ -178,8 +179,10 @@ class RequestIds:
         self, core: Keyspace, key: str, version: Version, wanted: UpdateRequest
     ) -> tuple[str, ...]:
         """Wait until an earlier update is on this disk and on `wait_for` hosts, and list them."""
-        plane, past = self._plane, Past({version.actor: version.seq})
-        own, maker = plane.replica.actor, plane.replica.actors.get(version.actor, "")
+        plane = self._plane
+        past = Past({version.actor: version.seq})
+        own = plane.replica.actor
+        maker = plane.replica.actors.get(version.actor, "")
         holders: list[str] = []
         while plane.left(wanted.until):
             if core.covers(past) or (plane.lacks_keys() and version.actor != own):  # just fetched

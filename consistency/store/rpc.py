@@ -154,7 +154,8 @@ class StoreRpc:
 
         Refusing them is not enough: one that is in flight when the link closes gets no answer.
         """
-        ask, timeout_s = self._plane.group.requests.ask, min(left_s, STOPPING_TIMEOUT_S)
+        ask = self._plane.group.requests.ask
+        timeout_s = min(left_s, STOPPING_TIMEOUT_S)
         with suppress(QuorateError):  # a peer may be unreachable, or have no stores open
             await self._plane.gather(ask(peer, STOPPING, [], timeout_s) for peer in peers)
 

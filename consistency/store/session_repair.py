@@ -32,7 +32,8 @@ async def heads_of(plane: StoreContext, hosts: Sequence[str], until: float) -> V
     """Return how far the updates of this host and of `hosts` go now.
 
     Returns None if one of them is unreachable or has not answered by the deadline."""
-    replica, started = plane.replica, plane.now()
+    replica = plane.replica
+    started = plane.now()
     while (heads := replica.freshness.heads(hosts, started)) is None:
         if not all(map(plane.context.is_up, hosts)) or not await probe(plane, started, until):
             return None
@@ -88,7 +89,8 @@ def _session_lost(
 def _may_be_lost(plane: StoreContext, session: Session) -> list[int]:
     """Return the actors whose updates the session waits for and that no member claims."""
     replica = plane.replica
-    seen, reports = replica.progress.seen, replica.progress.reports
+    seen = replica.progress.seen
+    reports = replica.progress.reports
     return [
         actor
         for actor, seq in session.vector.items()

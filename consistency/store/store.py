@@ -724,7 +724,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             options, core = await self._ready(options), self._core
             asked = wanted(core, self._defaults, key, options, crdt=crdt)
             if asked.request_id:
-                scope, arguments = thing_of(core.name, key), intent()
+                scope = thing_of(core.name, key)
+                arguments = intent()
                 fingerprint = self._plane.group.once.fingerprint(scope, asked.request_id, arguments)
                 asked = asked._replace(intent=arguments, fingerprint=fingerprint)
             try:
@@ -754,7 +755,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         check_key(key)
         asked = self._wanted_read(key, options, crdt=crdt)
         await self._ready(options)
-        core, reads = self._core, self._reads if among is None else self._reads.asked_for(among)
+        core = self._core
+        reads = self._reads if among is None else self._reads.asked_for(among)
         try:
             seen = await reads.read(key, *asked, needs_version=needs_version)
         except NoQuorum as error:

@@ -132,7 +132,8 @@ class HostStores:
         return StoreDef(name, resolver, merge, replicas, SIBLINGS_MAX).check()
 
     def _parts_of(self, declared: StoreDef, *, defined: bool) -> StoreComponents:
-        name, catalog = declared.name, self.plane.catalog
+        name = declared.name
+        catalog = self.plane.catalog
         known = catalog.agreed.get(name)
         if known is None and (peeked := catalog.peek(name)) is not None:
             catalog.compare(declared, peeked)
@@ -155,7 +156,8 @@ class HostStores:
         parts = self._parts.get(name)
         if parts is None:
             core = Keyspace(self.plane, definition)
-            writes, reads = Writes(core, self.forward, self.request_ids), Reads(core, self.forward)
+            writes = Writes(core, self.forward, self.request_ids)
+            reads = Reads(core, self.forward)
             parts = self._parts[name] = StoreComponents(
                 core, writes, reads, Listing(core, self.forward), StoreLogStorage
             )
@@ -190,7 +192,8 @@ class HostStores:
 
     async def _ask(self, declared: StoreDef) -> None:
         """Register the store with the group, retrying until the group answers."""
-        plane, name = self.plane, declared.name
+        plane = self.plane
+        name = declared.name
         what = f"the definition of store {name!r}"
         declare = self._declarations.get(name)
         try:
@@ -221,7 +224,8 @@ class HostStores:
 
     async def _ready(self, parts: StoreComponents, until: float) -> None:
         """Wait for the store's definition and the ring, or else use the provisional definition."""
-        plane, name = self.plane, parts.core.name
+        plane = self.plane
+        name = parts.core.name
         await self._wait_for_keys(parts.core, until)
 
         def settled() -> bool:
@@ -365,7 +369,8 @@ class HostStores:
             plane.check()
 
     def _asked_for(self, name: Any) -> StoreComponents:
-        parts, catalog = self._parts.get(check_store_name(name)), self.plane.catalog
+        parts = self._parts.get(check_store_name(name))
+        catalog = self.plane.catalog
         if parts is not None and name in catalog.agreed:
             return parts
         definition = catalog.find(name)

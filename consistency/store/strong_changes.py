@@ -48,7 +48,8 @@ class StrongChanges:
                     listener(key)
 
     def _changed_after(self, ns: str, revision: int) -> Iterator[str]:
-        machine, after = self._group.machine, ""
+        machine = self._group.machine
+        after = ""
         yield from (row.key for row in machine.kv_rows("", ns) if row.mod_revision > revision)
         while page := machine.tombstones.page(ns, after, PAGE_KEYS):
             yield from (row.key for row in page if row.mod_revision > revision)

@@ -31,7 +31,8 @@ class StrongReads:
 
     async def linearizable(self, key: str, until: float) -> View:
         """Read the last strong write, and warn if the key has a newer value."""
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         if (state := core.crdt(key)) is not None:
             raise UsageError(
                 f"{core.what(key)} is a {state.kind}, which has no linearizable read; use local, "

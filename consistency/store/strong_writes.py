@@ -40,7 +40,8 @@ class StrongWrites:
 
     async def put(self, key: str, value: bytes | None, wanted: UpdateRequest) -> StrongWrite:
         """Write a value; None deletes."""
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         remote = newer = None
         if value is None or core.record(key).value is None:  # it could be a CRDT
             remote = await self._owner_view(key, wanted.until, NO_PAST)
@@ -79,7 +80,8 @@ class StrongWrites:
         add_writes: WriteExtender,
     ) -> StrongWrite:
         """Apply `function` to the key's value. Its result replaces a weak write in one command."""
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         if wanted.start_from == "newest":
             await self._forward.gather(core, key, wanted.until, wanted.after)
             core.refuse_crdt(key, "a strong update")
@@ -88,7 +90,8 @@ class StrongWrites:
             is_latest = wanted.start_from is None
             after = wanted.after if is_latest else NO_PAST
             remote = await self._owner_view(key, wanted.until, after, is_required=is_latest)
-        ignored, result = None, b""
+        ignored = None
+        result = b""
         seen_stamp = math.inf
 
         def change(value: bytes | None) -> bytes:
@@ -126,7 +129,8 @@ class StrongWrites:
 
         Raises `Refused`.
         """
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         remote = await self._owner_view(key, wanted.until, wanted.after, is_required=not version)
         if adoption.is_weak(remote or core.view(key)):
             # A stale record could make a delete look as if it changed nothing.
@@ -157,7 +161,8 @@ class StrongWrites:
 
     async def promote(self, key: str, wanted: UpdateRequest) -> StrongWrite:
         """Write what a local read shows, unless the group has something newer."""
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         if not core.is_home(key):
             await self._forward.fetch(core, key, wanted.until, wanted.after)
         while True:
@@ -197,7 +202,8 @@ class StrongWrites:
         self, key: str, until: float, after: Past, *, is_required: bool = False
     ) -> View | None:
         """Return `adoption.owner_view`. Raises `WrongType` if the owner has a CRDT."""
-        core, rpc = self._core, self._forward
+        core = self._core
+        rpc = self._forward
         view = await adoption.owner_view(core, rpc, key, until, after, is_required=is_required)
         if view and adoption.crdt_of(core, key, view):
             raise WrongType(

@@ -46,7 +46,8 @@ class TombstoneCollector:
             await self._pass(revision)
 
     async def _pass(self, revision: int) -> None:
-        plane, group = self._plane, self._plane.group
+        plane = self._plane
+        group = self._plane.group
         stores = [store for store in plane.catalog.agreed if plane.strong.has_any(store)]
         for store in stores:
             ns = STORE_PREFIX + store
@@ -54,7 +55,8 @@ class TombstoneCollector:
                 while group.leads and not group.machine.tombstones.is_migrated(ns):
                     await remove_tombstones(group, store, [])  # moves those of earlier versions
         stores = [store for store in stores if self._page(store, "", limit=1)]
-        epoch, is_current = plane.epoch, False
+        epoch = plane.epoch
+        is_current = False
         with suppress(QuorateError):  # the host is stopping, or was removed
             is_current = bool(stores) and await self._has_all_updates()
         for store in stores if is_current else ():
@@ -63,8 +65,10 @@ class TombstoneCollector:
 
     async def _has_all_updates(self) -> bool:
         """Wait until this host has every update that any member has now. Return whether it has."""
-        plane, replica = self._plane, self._plane.replica
-        until, others = plane.until(TIMEOUT_S), replica.others()
+        plane = self._plane
+        replica = self._plane.replica
+        until = plane.until(TIMEOUT_S)
+        others = replica.others()
         heads, ring = await heads_of(plane, others, until), replica.ring
         if heads is None or ring is None or ring.before is not None:
             return False
@@ -75,7 +79,8 @@ class TombstoneCollector:
         return await plane.notification.until(lambda: replica.covers(heads), until)
 
     async def _collect(self, store: str, revision: int, epoch: int) -> None:
-        plane, after = self._plane, ""
+        plane = self._plane
+        after = ""
         while page := self._page(store, after):
             if plane.epoch != epoch:  # the updates that were awaited may concern other keys
                 return
@@ -97,7 +102,8 @@ class TombstoneCollector:
 
     def _is_responsible(self, store: str, key: str) -> bool:
         """Return whether this host is the key's first owner, and has all its updates."""
-        plane, replica = self._plane, self._plane.replica
+        plane = self._plane
+        replica = self._plane.replica
         held = replica.key_states.store(store)
         shard = replica.partition_of(store, key), held.definition.replicas
         if plane.homes(*shard)[0] != plane.host_id or not replica.merger.is_complete(held, key):

@@ -20,7 +20,8 @@ class TypedStore(Store[Any]):
 
     def __init__(self, untyped: Store, kind: type[Any]) -> None:
         vars(self).update(vars(untyped))  # works for both a host's store and a client's
-        self._kind, self._untyped = typed.check_type(kind), untyped
+        self._kind = typed.check_type(kind)
+        self._untyped = untyped
         self.events = self._untyped.events  # event log rows do not have the store's type
 
     def _made(self, key: str, value: Any) -> Any:

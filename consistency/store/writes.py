@@ -110,7 +110,8 @@ class DirectWrites:
         self, key: str, value: bytes, timeout: float | None
     ) -> Awaitable[Applied] | None:
         """Start to write an encoded value. The caller must await the result at once."""
-        plane, group = self._plane, self._group
+        plane = self._plane
+        group = self._group
         if plane.is_stopped or not (group.leader and group.quorum_reachable):
             return None
         if not self._core.whole and may_be_weak_elsewhere(self._core, key):
@@ -160,7 +161,8 @@ class DirectWrites:
 
     async def _durable(self, seq: int, stamp: int, level: UpdateLevel, seconds: float) -> Receipt:
         """Wait until the update is on this host's disk, and return its receipt."""
-        plane, actor = self._plane, self._writer.actor
+        plane = self._plane
+        actor = self._writer.actor
         await plane.durable.wait(seq, plane.now() + seconds)
         version = new_version((actor, seq, stamp))
         return new_receipt(
@@ -174,7 +176,8 @@ class DirectWrites:
             raise_refusal(self._name, key, answer)
         if self._holders[0] != index:
             self._holders = index, plane.context.strong_holders(index)
-        version, holders = new_version((GROUP, answer[1], answer[2])), self._holders[1]
+        version = new_version((GROUP, answer[1], answer[2]))
+        holders = self._holders[1]
         return new_receipt(
             ("strong", "strong", version, term, index, holders, True, plane.epoch, plane.keyring)
         )
@@ -210,7 +213,8 @@ class Writes:
     def _refuse_strong_id(self, key: str, wanted: UpdateRequest) -> None:
         """Raises `UsageError` if a strong write of the key was made under the request ID."""
         if wanted.request_id and wanted.level != "strong":
-            once, name = self._plane.group.once, self._core.name
+            once = self._plane.group.once
+            name = self._core.name
             if any(once.is_done(thing_of(name, key, n), wanted.request_id) for n in (-1, 0)):
                 raise UsageError(
                     f"{self._core.what(key)}: request ID {wanted.request_id!r} was already used at "
@@ -289,7 +293,8 @@ class Writes:
         fallback: Callable[[UpdateRequest], Awaitable[Receipt]],
     ) -> Receipt:
         """Attempt a strong write, and fall back to a local one if the policy is `degraded`."""
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         refuse_local_options(core.what(key), wanted)
         core.refuse_crdt(key, "a strong update")
         await core.refuse_cut_off(wanted.on_partition, key, wanted.until)
@@ -405,7 +410,8 @@ class Writes:
         Raises:
             StaleReplica: The key may have a value, or an update in `past`, that is not here.
         """
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         if core.whole:
             return
         core.refuse_orphaned(key)
@@ -419,7 +425,8 @@ class Writes:
 
     async def caught_up(self, key: str, past: Past, until: float) -> None:
         """Wait until this host has `past`, so that the update follows the session's history."""
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         if plane.replica.writer.is_behind:  # not later: `update` must read and write in one step
             await plane.wait_for_disk(until)
         if plane.replica.actor_selector.pending:
@@ -461,7 +468,8 @@ class Writes:
             )
             if request_id:
                 self.requests.keep(self._core, key, request_id, done)
-        version, replicas = done.version, plane.me
+        version = done.version
+        replicas = plane.me
         if not wanted.durable:
             await plane.breathe()
         elif again:

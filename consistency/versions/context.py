@@ -41,7 +41,8 @@ def common(a: Spans, b: Spans) -> Spans:
     found: list[int] = []
     at = to = 0
     while at < len(a) and to < len(b):
-        low, high = max(a[at], b[to]), min(a[at + 1], b[to + 1])
+        low = max(a[at], b[to])
+        high = min(a[at + 1], b[to + 1])
         if low < high:
             found += (low, high)
         if a[at + 1] < b[to + 1]:

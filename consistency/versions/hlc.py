@@ -90,7 +90,8 @@ class HybridClock:
         at = self._monotonic()
         if at >= self._slew_at:
             self._slew(at)
-        stamp_ms, own = stamp >> COUNTER_BITS, at * 1000.0 + self._offset_ms
+        stamp_ms = stamp >> COUNTER_BITS
+        own = at * 1000.0 + self._offset_ms
         ahead_ms = stamp_ms - int(own)
         if ahead_ms > self._drift_max_ms:
             wall = self._clock.wall() * 1000.0
@@ -139,7 +140,8 @@ class HybridClock:
         """Jump to the wall clock's time."""
         self._offset_ms += difference_ms
         self._difference_ms = 0.0
-        self._checked_at, self._slew_at = at, at + CHECK_INTERVAL_S
+        self._checked_at = at
+        self._slew_at = at + CHECK_INTERVAL_S
 
     def problem(self) -> str | None:
         """Describe a wall clock jump that this clock has not yet caught up with, or return None."""

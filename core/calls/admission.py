@@ -105,7 +105,8 @@ class Admission:
     def __init__(
         self, what: str, statistics: LineStatistics, *, is_pipelined: bool = False
     ) -> None:
-        self._what, self._is_pipelined = what, is_pipelined
+        self._what = what
+        self._is_pipelined = is_pipelined
         self.statistics = statistics
         self.late_flows: dict[Hashable, _LateFlow] = {}
 
@@ -126,7 +127,8 @@ class Admission:
     def on_start(self, ticket: Ticket, now: float) -> Overloaded | None:
         """Return the error for a call whose turn has come too late, or None if it may start."""
         if flow := self._late_flow(ticket, now):
-            has_eased, margin_s = now > flow.kept_out_at + SUSTAINED_S, flow.margin_s
+            has_eased = now > flow.kept_out_at + SUSTAINED_S
+            margin_s = flow.margin_s
             if self._is_pipelined and not has_eased:  # or the line would recover with no slack
                 margin_s += SPARE_RATIO * flow.timeout_s
             elif self._is_pipelined and now > flow.until - flow.timeout_s / 2:
@@ -146,14 +148,16 @@ class Admission:
         flow = self._mark_late(ticket, now)
         flow.refusing_since = min(flow.refusing_since, now)
         if now >= flow.refusing_since + SUSTAINED_S and flow.credit == math.inf:
-            flow.credit, flow.kept_out_at = 1.0, now
+            flow.credit = 1.0
+            flow.kept_out_at = now
         # A retry within the same deadline would arrive after calls that were sent later.
         retry_after_s = max(ticket.timeout_s / 2, ticket.deadline - now)
         return self._refusal(f"it has waited for {now - ticket.came_at:.2f} s", retry_after_s)
 
     def on_finish(self, ticket: Ticket, began: float, now: float) -> None:
         """Record that a call which started at `began` has ended, or that its caller gave up."""
-        flow, service_s = self._late_flow(ticket, now), now - began
+        flow = self._late_flow(ticket, now)
+        service_s = now - began
         if service_s > MARGIN_RATIO_MAX * ticket.timeout_s:  # no margin would have helped
             return
         if self._is_pipelined and ticket.deadline - now < SPARE_RATIO * ticket.timeout_s:

@@ -126,8 +126,11 @@ async def resend[R](call: Callable[..., Awaitable[R]], /, *args: Any, **options:
     intercept = getattr(work, "intercept", None)  # a gate may have one too
     if intercept and (once := intercept(call, args, options)):
         return await once
-    now, timeout = asyncio.get_running_loop().time, options.get("timeout")
-    began, refusals, token = now(), count(1), call_context.set(None)
+    now = asyncio.get_running_loop().time
+    timeout = options.get("timeout")
+    began = now()
+    refusals = count(1)
+    token = call_context.set(None)
     try:
         if (gate := _gate_in(work)) is not None:
             await gate.enter()

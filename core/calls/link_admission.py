@@ -68,7 +68,8 @@ class LinkAdmission:
     """
 
     def __init__(self, what: str, statistics: LineStatistics) -> None:
-        self._what, self._statistics = what, statistics
+        self._what = what
+        self._statistics = statistics
         self._refused: dict[Hashable, tuple[float, float]] = {}
         """By flow: until when it counts as overloaded, and the time that it must then spare."""
 

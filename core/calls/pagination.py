@@ -39,7 +39,8 @@ class PageBudget:
     """
 
     def __init__(self, limit: int, bytes_max: int | None = None) -> None:
-        self._limit, self._rows = limit, 0
+        self._limit = limit
+        self._rows = 0
         self._left_bytes = PAGE_BYTES_MAX if bytes_max is None else bytes_max
 
     def take[T](self, row: T, size: Callable[[T], int] | None = None) -> bool:
@@ -68,7 +69,8 @@ def cut[T](
     Returns:
         The rows, and whether more follow.
     """
-    take, taken = PageBudget(limit, bytes_max).take, list[T]()
+    take = PageBudget(limit, bytes_max).take
+    taken = list[T]()
     for row in rows:
         if not take(row, size):
             return taken, True

@@ -19,7 +19,8 @@ class SortedNames:
     __slots__ = ("_chunks", "_firsts", "_joined")
 
     def __init__(self, names: Iterable[str] = ()) -> None:
-        ordered, half = sorted(set(names)), CHUNK_NAMES_MAX // 2
+        ordered = sorted(set(names))
+        half = CHUNK_NAMES_MAX // 2
         self._chunks = [ordered[at : at + half] for at in range(0, len(ordered), half)] or [[]]
         self._firsts = [chunk[0] if chunk else "" for chunk in self._chunks]
         self._joined: list[str | None] = [None] * len(self._chunks)

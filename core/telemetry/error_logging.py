@@ -192,7 +192,9 @@ class LogThrottle[T]:
         call_later: Callable[[float, Callable[[], None]], Any],
         lines_max: int = LINES_MAX,
     ) -> None:
-        self._log, self._rest, self._call_later = log, rest, call_later
+        self._log = log
+        self._rest = rest
+        self._call_later = call_later
         self._lines_max = lines_max
         self._lines = 0
         self._left_out: T | None = None
@@ -212,7 +214,9 @@ class LogThrottle[T]:
         self._end.cancel()
         if self._left_out is not None:
             self._log(self._rest(self._lines - self._lines_max, self._left_out))
-        self._end, self._lines, self._left_out = NO_TIMER, 0, None
+        self._end = NO_TIMER
+        self._lines = 0
+        self._left_out = None
 
 
 # --------------------------------------------------------------------------------------------------
@@ -275,7 +279,8 @@ class FailureLog:
     def write(self, kind: str, text: str, cause: Cause, level: int = logging.ERROR) -> None:
         """Log a failure without counting it. A flood hides no other kind or class of error."""
         class_name = cause.type if isinstance(cause, AgentError) else type(cause).__name__
-        key, text = (kind, class_name), f"{text}: {cause if isinstance(cause, str) else class_name}"
+        key = (kind, class_name)
+        text = f"{text}: {cause if isinstance(cause, str) else class_name}"
         if key not in self._throttles:
             self._throttles[key] = LogThrottle(_emit, _summary, self._scheduler.call_later)
         if log.isEnabledFor(level):

@@ -221,7 +221,8 @@ def _read(carried: object) -> tuple[str, Parent | None, str, dict[str, bytes]]:
     if not carried:
         return "", None, "", {}
     found = as_dict(carried)
-    id_, parent = found.get("c", ""), read_parent(found.get("t"))
+    id_ = found.get("c", "")
+    parent = read_parent(found.get("t"))
     given = as_dict(found.get("v")).items()
     values = {name: data for name, data in given if _is_id(name) and type(data) is bytes}
     if values and _size_bytes(values) > VALUES_BYTES_MAX:
@@ -297,7 +298,8 @@ def traced(source: Mapping[str, str] | Carrier, name: str = "") -> AbstractConte
     if not hasattr(source, "items"):
         raise UsageError(f"traced() takes headers, a job or an event, not {source!r:.60}")
     headers = cast("Mapping[str, str]", source)
-    present, given = capture(), from_headers(headers) or {}
+    present = capture()
+    given = from_headers(headers) or {}
     if "t" in given:
         present = without_trace(present)
     return handling((present or {}) | given, name, "server", dict)

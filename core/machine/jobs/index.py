@@ -62,7 +62,8 @@ class IndexRange:
         """No row is below this key. A scan from here skips the rows that were just deleted."""
 
     def add(self, suffix: bytes, value: bytes = b"\1") -> None:
-        key, head = self.prefix + suffix, self._head
+        key = self.prefix + suffix
+        head = self._head
         self._index.unsaved[key] = value
         if head and key < head[-1]:
             insort(head, key)
@@ -74,7 +75,8 @@ class IndexRange:
         self.count += 1
 
     def remove(self, suffix: bytes) -> None:
-        key, head = self.prefix + suffix, self._head
+        key = self.prefix + suffix
+        head = self._head
         self._index.remove(key)
         self.count -= 1
         if head and key <= head[-1]:

@@ -106,7 +106,8 @@ class JobReads:
 
     def _candidates(self, queue: str, status: str) -> Iterator[str]:
         """Iterate over the IDs in the indexes that can have jobs with this status."""
-        place, index = f"{queue}*".encode(), self._table.index
+        place = f"{queue}*".encode()
+        index = self._table.index
         if status != "done":
             prefix = (job_rows.FAILED if status == "failed" else job_rows.READY) + place
             # A ready job's ID follows its stage, key digest, priority and time.

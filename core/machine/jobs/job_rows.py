@@ -325,7 +325,8 @@ _APART, _SHARED, _UNCONFIRMED, _ACCEPTED = 1, 2, 4, 8
 _STATUS_CODES: Final = {status: code for code, status in enumerate(STATUSES)}
 _STATUS_OFFSET: Final = 6
 _HEADER_BYTES: Final = _HEADER.size
-_pack, _unpack_from = _HEADER.pack, _HEADER.unpack_from
+_pack = _HEADER.pack
+_unpack_from = _HEADER.unpack_from
 
 
 def encode(row: JobRow, value: bytes | None) -> bytes:

@@ -94,7 +94,8 @@ class JobApplier:
 
         The wrapper also finishes the jobs of the branch that ran, each at a revision of its own.
         """
-        old, namespaces = self._table.old, (migration.JOBS, migration.QUEUES)
+        old = self._table.old
+        namespaces = (migration.JOBS, migration.QUEUES)
 
         def guarded(command: list[Any]) -> Result:
             compares = command[2]
@@ -125,7 +126,8 @@ class JobApplier:
         if row is None:
             return False
         now_ms = max(self._due.tick_ms(), row.renewed_ms)
-        revision, queue = table.begin(), table.open(name, now_ms)
+        revision = table.begin()
+        queue = table.open(name, now_ms)
         if is_single := len(queue.rules.stages) <= 1:
             self._report(queue, [(id_, row.token, "done", _NO_RESULT)], now_ms)
             stage = queue.stage(0)
@@ -141,13 +143,15 @@ class JobApplier:
         """[revision, the positions of the jobs that had no room, those of known IDs if any]"""
         _, _, name, now_ms, jobs, declared, *fills = command
         table = self._table
-        revision, queue = table.begin(), table.open(name, now_ms)
+        revision = table.begin()
+        queue = table.open(name, now_ms)
         refused: list[int] = []
         if declared:
             self._restore(queue, declared)
         room = queue.rules.jobs_max - queue.depth - queue.failed
         # `at_us` orders the jobs, so it must increase even if the senders' clocks differ.
-        at_us, rest = max(queue.last_us, now_ms * 1000 - 1), (*_NEW_FIELDS, revision)
+        at_us = max(queue.last_us, now_ms * 1000 - 1)
+        rest = (*_NEW_FIELDS, revision)
         known: list[int] = []
         idle = self._idle_workers(queue, fills=bool(fills))
         given = [*map(_options_of, jobs)]
@@ -160,7 +164,8 @@ class JobApplier:
             if room <= 0:
                 refused.append(position)
                 continue
-            room, at_us = room - 1, at_us + 1
+            room = room - 1
+            at_us = at_us + 1
             if options is None:
                 row = make_row((_NORMAL, at_us, *rest))
             else:
@@ -215,7 +220,8 @@ class JobApplier:
 
     def deliver(self, command: list[Any]) -> Result:
         """[revision]"""
-        name, jobs = command[2], command[4]
+        name = command[2]
+        jobs = command[4]
         pending = [job for job in jobs if self._kv.record(OUTBOX, outbox_key(name, job[0]))]
         revision, refused, *_ = self.put([*command[:4], pending, None])
         for position in sorted(set(range(len(pending))).difference(refused)):
@@ -226,7 +232,8 @@ class JobApplier:
         """[revision, the positions of the reports that came too late, the IDs that were taken]"""
         _, _, name, now_ms, reports, take, *host = command
         table = self._table
-        revision, queue = table.begin(), table.open(name, now_ms)
+        revision = table.begin()
+        queue = table.open(name, now_ms)
         if reports:
             id_, _, verb, _ = reports[-1]
             if verb in RESULTS and (job := table.find(queue, id_)):
@@ -243,7 +250,9 @@ class JobApplier:
 
     def _report(self, queue: Queue, reports: Sequence[Report], now_ms: int) -> list[int]:
         """Apply reports, and return the positions of those that came too late."""
-        table, rules, revision = self._table, queue.rules, self._fx.revision
+        table = self._table
+        rules = queue.rules
+        revision = self._fx.revision
         lost: list[int] = []
         for position, (id_, token, verb, payload) in enumerate(reports):
             job = table.find(queue, id_)
@@ -328,7 +337,9 @@ class JobApplier:
 
         Otherwise the workers that lack their stage could delay them again and again.
         """
-        table, prefix, wanted = self._table, misplaced_prefix(queue, take.stage), take.count
+        table = self._table
+        prefix = misplaced_prefix(queue, take.stage)
+        wanted = take.count
         for key in table.index.keys(prefix, limit=JOBS_RECALLED_MAX):
             job = table.find(queue, id_ := key[len(prefix) + 8 :].decode())
             assert job is not None
@@ -361,7 +372,8 @@ class JobApplier:
 
     def _start(self, queue: Queue, id_: str, job: StoredJob, take: Take, now_ms: int) -> bool:
         """Hand a job to the taker and return True, or fail it if it has missed its deadline."""
-        row, revision = job[0], self._fx.revision
+        row = job[0]
+        revision = self._fx.revision
         if row.expires_ms and 0 < row.deadline_ms <= now_ms:
             self._table.write(queue, id_, job, row.missed(queue.rules, now_ms).at(revision))
             return False
@@ -401,7 +413,8 @@ class JobApplier:
 
     def _recover(self, queue: Queue, taker: int, now_ms: int) -> list[str]:
         """Renew and return the jobs that a taker never received, and refund those that expired."""
-        table, prefix = self._table, refundable_prefix(queue, taker)
+        table = self._table
+        prefix = refundable_prefix(queue, taker)
         # `table.running` has another order on each host, and results must be equal on all.
         running = sorted(
             (row.at_us, id_)
@@ -424,7 +437,8 @@ class JobApplier:
         """[revision, "" or the status of a job that cannot be retried]"""
         _, _, name, now_ms, id_, request_id, *seen = command
         table = self._table
-        revision, queue = table.begin(), table.open(name, now_ms)
+        revision = table.begin()
+        queue = table.open(name, now_ms)
         result: Result = [revision, ""]
         if (job := table.find(queue, id_)) is None:
             result = results.NOT_FOUND
@@ -442,7 +456,8 @@ class JobApplier:
         """[revision]"""
         _, _, name, now_ms, id_, *seen = command
         table = self._table
-        revision, queue = table.begin(), table.open(name, now_ms)
+        revision = table.begin()
+        queue = table.open(name, now_ms)
         if any(seen) and (not (job := table.find(queue, id_)) or job[0].has_changed(*seen)):
             table.end()
             return results.JOB_CHANGED
@@ -459,7 +474,8 @@ class JobApplier:
         """[revision]"""
         _, _, name, options = command
         table = self._table
-        revision, queue = table.begin(), table.open(name, self._due.tick_ms())
+        revision = table.begin()
+        queue = table.open(name, self._due.tick_ms())
         self._set(queue, options)
         table.end()
         return [revision]
@@ -470,7 +486,8 @@ class JobApplier:
             self._set(queue, missing)
 
     def _set(self, queue: Queue, options: dict[str, Any]) -> None:
-        table, before = self._table, queue.rules
+        table = self._table
+        before = queue.rules
         table.set_rules(queue, before.updated(options), {*queue.named, *options})
         if queue.rules.key_limit != before.key_limit:
             # A key without running jobs has room under any limit.
@@ -486,13 +503,15 @@ class JobApplier:
             self._due.migrate(now_ms)
             table.end()
             return [revision, 0, after]
-        queue, deleted = table.open(name, now_ms), 0
+        queue = table.open(name, now_ms)
+        deleted = 0
         prefix = RECORD + queue.prefix
         began, until_us, last_id, after = after or table.purge_start(queue)
         start, stop = (prefix + id_.encode() + b"\0" for id_ in (after, last_id))
         page = self._fx.scan(JOBS, start, stop, limit=JOBS_SWEPT_MAX) if start < stop else []
         for key, record in page:
-            after, row = key[len(prefix) :].decode(), decode(record)
+            after = key[len(prefix) :].decode()
+            row = decode(record)
             # A migrated job can have a later time than `last_us`, but not a later revision.
             is_newer = row.at_us > until_us and row.revision > began
             if row.status in statuses and not is_newer:

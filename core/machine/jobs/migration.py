@@ -62,7 +62,8 @@ class LegacyJobs:
 
     def rewind(self) -> None:
         """Make `drain` start again."""
-        self._emptied, self._start = 0, ""
+        self._emptied = 0
+        self._start = ""
 
     def freeze(self) -> None:
         if not self.remain():
@@ -121,7 +122,8 @@ class LegacyJobs:
                 self._kv.discard(ns, record.key)
                 self._start = record.key
             if not page:
-                self._emptied, self._start = self._emptied + 1, ""
+                self._emptied = self._emptied + 1
+                self._start = ""
 
 
 def _owner(ns: str, key: str) -> tuple[str, str]:
@@ -131,7 +133,8 @@ def _owner(ns: str, key: str) -> tuple[str, str]:
             job_commands.check_queue(key)
             return key, ""
         if ns in (TAKEN, READY, LATER, JOBS):
-            queue, id_ = parts[1 if ns == LATER else 0], parts[-1]
+            queue = parts[1 if ns == LATER else 0]
+            id_ = parts[-1]
             job_commands.check_queue(queue)
             job_commands.check_id(id_)
             return queue, id_

@@ -104,7 +104,8 @@ class KeyGroup:
         self.lines = [IndexRange(index, prefix + bytes((at,)), counts[at]) for at in _LEVELS]
 
     def save(self, store: Store) -> None:
-        counts, key = [line.count for line in self.lines], job_rows.GROUP + self.name
+        counts = [line.count for line in self.lines]
+        key = job_rows.GROUP + self.name
         if self.running or self.holder or any(counts):
             saved: list[Any] = [self.running, self.available, self.turns, counts]
             if self.picks or self.holder:  # never before `KEY_ORDER_VERSION`
@@ -183,7 +184,9 @@ class Stage:
             if other_id == id_:
                 break
             if count := other.unfilled:
-                unfilled, position, mark = unfilled + count, position + 1, mark or other.revision
+                unfilled = unfilled + count
+                position = position + 1
+                mark = mark or other.revision
         return (0, 0) if unfilled < self.available else (TURN_S * log2(1 + position), mark)
 
     def set_turn(self, group: KeyGroup, priority: int, *, is_in: bool) -> None:
@@ -297,13 +300,15 @@ class Queue:
             if new and new.status == "waiting" and new.stage == old.stage:
                 group.holder, group.is_holder_delayed = id_, new.due_ms > 0
             else:
-                group.holder, group.is_holder_delayed = b"", False
+                group.holder = b""
+                group.is_holder_delayed = False
 
     def has_room(self, id_: bytes, row: JobRow) -> bool:
         """Return whether the limit and the holder of its key let a job start."""
         if not row.key:
             return True
-        limit, group = self.rules.key_limit, self.touch(row)
+        limit = self.rules.key_limit
+        group = self.touch(row)
         return group.holder in (b"", id_) and (not limit or group.running < limit)
 
     def settle(self) -> None:
@@ -335,7 +340,8 @@ class Queue:
         """
         # A run of jobs without a key changes no ring until one of their lines is empty.
         for group in self._unsettled:
-            turns, lines = group.turns, group.lines
+            turns = group.turns
+            lines = group.lines
             if (
                 group.digest != NO_KEY
                 or (not turns[1]) != (not lines[1].count)

@@ -55,9 +55,12 @@ def placed(row: JobRow, listed: str, recorded: Sequence[str]) -> JobRow | None:
     Its status is "done" if it has finished its last stage, and waits only because of a longer list.
     """
     last, *finished = row.stage_names or [listed]
-    old, new, at = names_of(last), names_of(listed), row.stage
+    old = names_of(last)
+    new = names_of(listed)
+    at = row.stage
     if old != new:
-        old_worked, new_worked = _worked(last, recorded), _worked(listed, recorded)
+        old_worked = _worked(last, recorded)
+        new_worked = _worked(listed, recorded)
         # Lists that differ only in stubs are parts of one pipeline, even if each calls its own
         # function `handle`.
         if len(old) != len(new) or any(

@@ -126,7 +126,8 @@ class JobTable:
         self._trim()
 
     def _index_finished(self) -> None:
-        revision, serial = self._fx.revision.to_bytes(8), 0
+        revision = self._fx.revision.to_bytes(8)
+        serial = 0
         for (name, due_ms), ids in self._finished.items():
             for at in range(0, len(ids), FINISHED_JOBS_MAX):
                 serial += 1
@@ -189,10 +190,12 @@ class JobTable:
         return self._queues.get(name) or self._load(name, is_opened=False)
 
     def _load(self, name: str, *, is_opened: bool) -> Queue:
-        prefix, old = f"{name}*".encode(), self.old
+        prefix = f"{name}*".encode()
+        old = self.old
         data = self._store.get(JOBS, job_rows.QUEUE + prefix)
         if data is None and old.may_remain:
-            saved, rules = [*old.counters(name), *_NEW_QUEUE[4:]], old.rules(name)
+            saved = [*old.counters(name), *_NEW_QUEUE[4:]]
+            rules = old.rules(name)
             queue = Queue(self._store, self.index, name, rules or QueueRules(), saved)
             if not is_opened:  # the old rows can change, so this must not be cached
                 return queue

@@ -29,8 +29,11 @@ class DueJobs:
 
     def sweep(self, command: list[Any]) -> Result:
         """[revision]"""
-        now_ms, table = command[2], self._table
-        revision, due, count = table.begin(), table.due, 0
+        now_ms = command[2]
+        table = self._table
+        revision = table.begin()
+        due = table.due
+        count = 0
         if table.old.may_remain:
             self.migrate(now_ms)
         while due.count and count < limits.JOBS_SWEPT_MAX:
@@ -89,8 +92,10 @@ class DueJobs:
 
     def migrate(self, now_ms: int) -> None:
         """Move one batch of the old rows, as part of a command."""
-        table, parts = self._table, self._fx.parts
-        size_bytes, seen = 0, len(parts)
+        table = self._table
+        parts = self._fx.parts
+        size_bytes = 0
+        seen = len(parts)
         for count, (name, id_) in enumerate(table.old.drain()):
             size_bytes, seen = size_bytes + sum(map(len, parts[seen:])), len(parts)
             if count >= limits.JOBS_MOVED_MAX or size_bytes >= limits.JOBS_MOVED_BYTES_MAX:
@@ -104,7 +109,8 @@ class DueJobs:
         """Count the attempts, and mark the other jobs of the same processes. [revision]"""
         _, _, now_ms, takes = command
         table = self._table
-        revision, running = table.begin(), table.running
+        revision = table.begin()
+        running = table.running
         # A job with another revision was renewed after the leader proposed its expiry.
         expired = {
             (name, id_): None
