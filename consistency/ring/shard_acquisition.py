@@ -107,12 +107,11 @@ class ShardAcquisition:
 
     def on_caught_up(self) -> None:
         """Plan the refill under the current ring. A host that it does not name needs none."""
-        context = self._context
         placement = self._context.placement
-        if not context.data.refill:
+        if not self._context.data.refill:
             return
         ring = placement.ring if placement else Ring(0, ())
-        if context.host_id not in (*ring.hosts, *(ring.before or ())):
+        if self._context.host_id not in (*ring.hosts, *(ring.before or ())):
             self._end_refill()
         if placement is not None:
             self.on_ring(placement)

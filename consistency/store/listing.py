@@ -36,14 +36,12 @@ class Listing:
         self, prefix: str, after: str, limit: int, until: float, *, is_strong: bool
     ) -> list[str]:
         """See `Store.keys`. `limit` may be `ALL_ROWS`. Raises `UsageError` or `Unavailable`."""
-        core = self._core
-        plane = self._core.plane
         if limit != ALL_ROWS:
             check_limit(limit, KEYS_LIMIT_MAX_KEYS)
         if is_strong:
-            await core.refuse_without_majority(prefix, until)
-        elif not core.whole:
-            await plane.context.stays_cut_off(until)  # a starting host would omit keys
+            await self._core.refuse_without_majority(prefix, until)
+        elif not self._core.whole:
+            await self._core.plane.context.stays_cut_off(until)  # a starting host would omit keys
         found: list[str] = []
         start: str | None = after
         while start is not None and len(found) < limit:
@@ -146,13 +144,12 @@ class Listing:
     def for_peer(self, prefix: str, after: str, limit: int) -> list[str]:
         """List the keys that this host answers for: its own, and those with no owner in reach."""
         core = self._core
-        plane = self._core.plane
         if core.whole:
             return self.here(prefix, after, limit)
 
         def answers_for(key: str) -> bool:
-            is_owner = plane.replica.owns(core.name, key) or core.is_home(key)
-            return is_owner or not plane.nearest(core.homes(key))
+            is_owner = self._core.plane.replica.owns(core.name, key) or core.is_home(key)
+            return is_owner or not self._core.plane.nearest(core.homes(key))
 
         return self.here(prefix, after, limit, answers_for)
 

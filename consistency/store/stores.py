@@ -183,10 +183,9 @@ class HostStores:
         parts.agreed = self._is_agreed(agreed.name) and not self.plane.replica.refill
 
     def _is_agreed(self, name: str) -> bool:
-        plane = self.plane
         return (
-            plane.placement is not None
-            and name in plane.catalog.agreed
+            self.plane.placement is not None
+            and name in self.plane.catalog.agreed
             and name not in self._refused
         )
 

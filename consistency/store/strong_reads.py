@@ -32,7 +32,6 @@ class StrongReads:
     async def linearizable(self, key: str, until: float) -> View:
         """Read the last strong write, and warn if the key has a newer value."""
         core = self._core
-        plane = self._plane
         if (state := core.crdt(key)) is not None:
             raise UsageError(
                 f"{core.what(key)} is a {state.kind}, which has no linearizable read; use local, "
@@ -40,12 +39,12 @@ class StrongReads:
             )
         await core.refuse_without_majority(key, until)
         record = await self._record(key, until)
-        if core.name not in plane.shadowed.warned_reads:
+        if core.name not in self._plane.shadowed.warned_reads:
             if core.is_home(key):
                 self._warn_if_hidden(key, None)
             elif not self._is_looking and adoption.may_be_weak_elsewhere(core, key):
                 self._is_looking = True
-                plane.spawn(self._look_for_hidden_value(key), "look for a hidden value")
+                self._plane.spawn(self._look_for_hidden_value(key), "look for a hidden value")
         return strong_view(record)
 
     async def latest(self, key: str, after: Past, until: float, *, needs_version: bool) -> View:

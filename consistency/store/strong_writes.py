@@ -41,7 +41,6 @@ class StrongWrites:
     async def put(self, key: str, value: bytes | None, wanted: UpdateRequest) -> StrongWrite:
         """Write a value; None deletes."""
         core = self._core
-        plane = self._plane
         remote = newer = None
         if value is None or core.record(key).value is None:  # it could be a CRDT
             remote = await self._owner_view(key, wanted.until, NO_PAST)
@@ -51,13 +50,13 @@ class StrongWrites:
             with suppress(StorageFull):
                 await adoption.adopt(core, key, newer, wanted.until)
                 newer = None
-        write = await plane.strong.put(
+        write = await self._plane.strong.put(
             core.name,
             key,
             value,
             floor=self._floor(key, wanted, remote),
             version=REPORT_VALUE if value is None else -1,
-            timeout_s=plane.left(wanted.until),
+            timeout_s=self._plane.left(wanted.until),
             request_id=wanted.request_id,
             intent=wanted.intent,
         )
@@ -65,11 +64,10 @@ class StrongWrites:
 
     async def update(self, key: str, function: Modify, wanted: UpdateRequest) -> StrongWrite:
         """Apply `function` to the key's value, after this host's earlier updates of the key."""
-        plane = self._plane
         target = UpdateTarget(STORE_PREFIX + self._core.name, key, 0)
         writer = _UpdateWriter(self, self._core, key, wanted)
-        timeout = plane.left(wanted.until) if wanted.has_timeout else None
-        return await write_in_turn(plane.group, target, writer, function, timeout)
+        timeout = self._plane.left(wanted.until) if wanted.has_timeout else None
+        return await write_in_turn(self._plane.group, target, writer, function, timeout)
 
     async def update_now(
         self,

@@ -110,9 +110,7 @@ class DirectWrites:
         self, key: str, value: bytes, timeout: float | None
     ) -> Awaitable[Applied] | None:
         """Start to write an encoded value. The caller must await the result at once."""
-        plane = self._plane
-        group = self._group
-        if plane.is_stopped or not (group.leader and group.quorum_reachable):
+        if self._plane.is_stopped or not (self._group.leader and self._group.quorum_reachable):
             return None
         if not self._core.whole and may_be_weak_elsewhere(self._core, key):
             return None
@@ -120,7 +118,7 @@ class DirectWrites:
         if self._writer.clock_error or isinstance(state, CrdtState):
             return None
         stamp = self._replica.hlc.now(state.stamp if state else 0)
-        return plane.strong.propose(self._name, key, value, stamp, -1, timeout)
+        return self._plane.strong.propose(self._name, key, value, stamp, -1, timeout)
 
     def put(
         self, key: str, value: bytes, level: Any, timeout: float | None
@@ -232,13 +230,12 @@ class Writes:
         return await locally(wanted)
 
     def _putting(self, key: str, value: bytes | None) -> Make:
-        core = self._core
         return lambda deps, floor: self._plane.replica.put(
-            core.name,
+            self._core.name,
             key,
             value,
             deps=deps,
-            floor=max(floor, core.floor(key)),
+            floor=max(floor, self._core.floor(key)),
         )
 
     async def update(
@@ -294,7 +291,6 @@ class Writes:
     ) -> Receipt:
         """Attempt a strong write, and fall back to a local one if the policy is `degraded`."""
         core = self._core
-        plane = self._plane
         refuse_local_options(core.what(key), wanted)
         core.refuse_crdt(key, "a strong update")
         await core.refuse_cut_off(wanted.on_partition, key, wanted.until)
@@ -305,7 +301,7 @@ class Writes:
             return await self.make_here(key, made_before, wanted)
         try:
             await core.refuse_without_majority(key, wanted.until)
-            share = plane.after(plane.left(wanted.until) * STRONG_SHARE_RATIO)
+            share = self._plane.after(self._plane.left(wanted.until) * STRONG_SHARE_RATIO)
             write = await attempt(
                 wanted._replace(until=share, has_timeout=True) if degraded else wanted
             )
@@ -371,9 +367,8 @@ class Writes:
 
     async def for_another(self, key: str, call: Any, wanted: UpdateRequest) -> Receipt:
         """Apply an update that another host has forwarded, without forwarding it again."""
-        core = self._core
-        if not core.is_home(key) or not self._plane.is_member(self._plane.host_id):
-            raise core.not_owner_error(key)
+        if not self._core.is_home(key) or not self._plane.is_member(self._plane.host_id):
+            raise self._core.not_owner_error(key)
         self._plane.group.once.tracker.track(wanted.request_id, is_remote=True)
         if call[0] == "op":
             _, kind, op, args = call
@@ -411,12 +406,11 @@ class Writes:
             StaleReplica: The key may have a value, or an update in `past`, that is not here.
         """
         core = self._core
-        plane = self._plane
         if core.whole:
             return
         core.refuse_orphaned(key)
         if core.may_miss(key, past):
-            hosts = ", ".join(sorted(plane.unheard(*core.shard(key))))
+            hosts = ", ".join(sorted(self._plane.unheard(*core.shard(key))))
             raise StaleReplica(
                 f"{core.what(key)}: its value may exist only on hosts that are unreachable "
                 f"({hosts}). Start them, or remove them from "

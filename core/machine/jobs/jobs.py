@@ -94,12 +94,11 @@ class JobApplier:
 
         The wrapper also finishes the jobs of the branch that ran, each at a revision of its own.
         """
-        old = self._table.old
         namespaces = (migration.JOBS, migration.QUEUES)
 
         def guarded(command: list[Any]) -> Result:
             compares = command[2]
-            if compares and compares[0][0] in namespaces and old.is_frozen:
+            if compares and compares[0][0] in namespaces and self._table.old.is_frozen:
                 return results.JOBS_MOVED
             finishes = [part for part in (*command[3], *command[4]) if part[0] == ops.JOB_FINISH]
             if not finishes:
