@@ -41,7 +41,7 @@ class ConflictFeed:
         if self._disk.get(CONFLICTS, known) is not None:
             return False
         first, last = self._bounds_of(held)
-        position = (last + 1).to_bytes(8, "big")
+        position = (last + 1).to_bytes(8)
         self._disk.put(CONFLICTS, held.prefix + ROW + position, _body(conflict))
         self._disk.put(CONFLICTS, known, position)
         self._bounds[held.number] = (first, last + 1)
@@ -59,7 +59,7 @@ class ConflictFeed:
         return (_serial(first[0][0]), _serial(last[0][0])) if first else (1, 0)
 
     def _drop(self, held: StoreStates, serial: int) -> None:
-        row_key = held.prefix + ROW + serial.to_bytes(8, "big")
+        row_key = held.prefix + ROW + serial.to_bytes(8)
         body = self._disk.get(CONFLICTS, row_key)
         if body is not None:
             gone = conflict_of(held.definition.name, codec.loads(body))
@@ -84,7 +84,7 @@ class ConflictFeed:
 
 
 def _serial(row_key: bytes) -> int:
-    return int.from_bytes(row_key[3:], "big")
+    return int.from_bytes(row_key[3:])
 
 
 def mark_of(conflict: Conflict) -> bytes:

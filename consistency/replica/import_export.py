@@ -63,7 +63,7 @@ class CopiedStates:
 
     def partitions(self, store: str) -> bytes:
         """Return the numbers of the store's partitions that hold keys, one byte each."""
-        prefix = self.stores[store].to_bytes(2, "big")
+        prefix = self.stores[store].to_bytes(2)
         found = bytearray()
         start = prefix
         while (rows := self._engine.scan(KEYS, start, limit=1)) and rows[0][0][:2] == prefix:

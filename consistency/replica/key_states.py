@@ -91,7 +91,7 @@ class StoreStates:
         """The replica count that the group has agreed on. Only this one may decide ownership."""
         self.disk = disk
         self.cache = cache
-        self.prefix = number.to_bytes(2, "big")
+        self.prefix = number.to_bytes(2)
         self.states: dict[str, KeyState] = {}
         self.dirty: dict[str, None] = {}
         self.flushing: dict[str, None] = {}
@@ -157,7 +157,7 @@ class StoreStates:
         return found
 
     def row_key(self, key: str) -> bytes:
-        return self.prefix + bucket_of(self.point(key)).to_bytes(2, "big") + key.encode()
+        return self.prefix + bucket_of(self.point(key)).to_bytes(2) + key.encode()
 
     def load(self, key: str) -> KeyState | None:
         """The newest state of a key, or None. Raises `CorruptStorage`."""
@@ -191,7 +191,7 @@ class StoreStates:
                 f"store {self.definition.name!r}, key {key!r}: the state on disk cannot be read: "
                 f"{error}"
             ) from error
-        state.digest = int.from_bytes(value[:8], "big")
+        state.digest = int.from_bytes(value[:8])
         return state
 
     def add(self, key: str, state: KeyState) -> None:
@@ -218,14 +218,14 @@ class StoreStates:
             essence, body = state.encode()
             digest = key_digest(row_key[4:], essence)
             if digest != state.digest:
-                bucket = int.from_bytes(row_key[2:4], "big")
+                bucket = int.from_bytes(row_key[2:4])
                 if state.digest is not None:
                     tree.toggle(bucket, state.digest)
                 else:
                     self.order.on_settled(key)
                 tree.toggle(bucket, digest)
                 state.digest = digest
-            disk.put(KEYS, row_key, digest.to_bytes(8, "big") + body)
+            disk.put(KEYS, row_key, digest.to_bytes(8) + body)
             if is_collectable(state) != (key in self.candidates):
                 self._mark(key, row_key)
             left_bytes -= self.cache.charge(self, key, state, len(body))
@@ -268,7 +268,7 @@ class StoreStates:
         state = self.load(key)
         row_key = self.row_key(key)
         if state and state.digest is not None:
-            self.tree.toggle(int.from_bytes(row_key[2:4], "big"), state.digest)
+            self.tree.toggle(int.from_bytes(row_key[2:4]), state.digest)
             self.disk.delete(KEYS, row_key)
         self.dirty.pop(key, None)
         self.flushing.pop(key, None)
@@ -294,10 +294,10 @@ class StoreStates:
 
     def bucket(self, bucket: int) -> BucketRows:
         """Return the settled keys of a bucket with their digests, sorted by key."""
-        start = self.prefix + bucket.to_bytes(2, "big")
+        start = self.prefix + bucket.to_bytes(2)
         rows = BucketRows()
         for row_key, value in self.disk.scan(KEYS, start, prefix_end(start)):
-            rows.append((row_key[4:].decode(), int.from_bytes(value[:8], "big")))
+            rows.append((row_key[4:].decode(), int.from_bytes(value[:8])))
             rows.size_bytes += len(value)
         return rows
 
@@ -326,7 +326,7 @@ def is_collectable(state: KeyState) -> bool:
 
 def prefix_end(prefix: bytes) -> bytes:
     """Return the bound above all row keys that start with `prefix`."""
-    return (int.from_bytes(prefix, "big") + 1).to_bytes(len(prefix), "big")
+    return (int.from_bytes(prefix) + 1).to_bytes(len(prefix))
 
 
 class KeyStates:

@@ -101,7 +101,7 @@ class RedoLog:
         start = b""
         while rows := self.engine.scan(LOG, start, limit=256):
             for key, value in rows:
-                yield int.from_bytes(key, "big"), value
+                yield int.from_bytes(key), value
             start = rows[-1][0] + b"\0"
 
     def begin_after(self, position: int) -> None:
@@ -121,7 +121,7 @@ class RedoLog:
     def body(self, position: int) -> bytes | None:
         """Read a record. Recent local records come from memory."""
         found = self._fresh.get(position)
-        return found or self.engine.get(LOG, position.to_bytes(8, "big"))
+        return found or self.engine.get(LOG, position.to_bytes(8))
 
     def meta(self, key: bytes) -> bytes | None:
         return self.engine.get(META, key)
@@ -270,11 +270,11 @@ class RedoLog:
 
     def _fill(self, writer: Writer) -> None:
         for position, body in self._committing:
-            writer.put(LOG, position.to_bytes(8, "big"), body)
+            writer.put(LOG, position.to_bytes(8), body)
         for key, value in self._committing_meta.items():
             writer.put(META, key, value)
         for position in self._dropping:
-            writer.delete(LOG, position.to_bytes(8, "big"))
+            writer.delete(LOG, position.to_bytes(8))
 
     @property
     def idle(self) -> bool:

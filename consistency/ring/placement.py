@@ -131,7 +131,7 @@ def weights(host: str) -> tuple[int, ...]:
     """The weight of a host in each of the 256 partitions: 64 bits of BLAKE2b each."""
     name = host.encode()
     return tuple(
-        int.from_bytes(blake2b(name + b"\0" + bytes((partition,)), digest_size=8).digest(), "big")
+        int.from_bytes(blake2b(name + b"\0" + bytes((partition,)), digest_size=8).digest())
         for partition in range(PARTITIONS)
     )
 
