@@ -459,9 +459,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                     return default if value is None else codec.read_value(value, self._what, key)
             view = self._core.view(key)
         else:
-            if options and self._parts.agreed:
-                if entry := self._reads.at_once(key, options):
-                    return self._shown(key, entry.value, default)
+            if options and self._parts.agreed and (entry := self._reads.at_once(key, options)):
+                return self._shown(key, entry.value, default)
             view = (await self._read(key, options)).view
         if view.conflict:
             raise siblings_error(self._core.what(key), view, self._defaults.siblings_max)
