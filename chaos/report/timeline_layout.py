@@ -14,7 +14,8 @@ from typing import Any, Literal, cast
 from quorate.chaos.report.fault_spans import Fault
 from quorate.chaos.report.run_data import Call, RunData
 from quorate.chaos.report.time_buckets import Grid
-from quorate.consistency.check.timeline import describe, timeline
+from quorate.consistency.check.history import describe
+from quorate.consistency.check.timeline import timeline
 
 LANES_MAX = 32
 CALLS_DRAWN_MAX = 700

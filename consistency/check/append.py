@@ -21,8 +21,7 @@ from typing import Any, NamedTuple
 from quorate.consistency.check import cycles, shrink
 from quorate.consistency.check.graph import Graph
 from quorate.consistency.check.history import BY_INVOCATION, History, Operation
-from quorate.consistency.check.timeline import cite
-from quorate.consistency.check.validation import listed, malformed, rows
+from quorate.consistency.check.validation import listed, malformed, rows, unexpected
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
@@ -112,13 +111,13 @@ def _steps(op: Operation) -> tuple[list[list[Any]], list[list[Any]]]:
     steps = rows(op, op.value, wanted, key_at=1)
     for step in steps:
         if step[0] not in ("append", "r") or len(step) not in ((3,) if step[0] != "r" else (2, 3)):
-            raise malformed(op, f"{wanted}, not {show(step)}")
+            raise unexpected(op, wanted, step)
     if op.outcome != "ok":
         return steps, steps
     wanted = "a txn must return its own steps with the values that they read"
     answers = rows(op, op.result, wanted, key_at=1)
     if [answer[:2] for answer in answers] != [step[:2] for step in steps]:
-        raise malformed(op, f"{wanted}, not {show(answers)}")
+        raise unexpected(op, wanted, answers)
     return steps, answers
 
 
@@ -145,7 +144,7 @@ def _own_appends(txn: Txn) -> Iterator[Anomaly]:
         others = elements[: len(elements) - len(own)]
         known = before.setdefault(key, others)
         if (own and elements[-len(own) :] != own) or others != known:
-            text = f"{cite(txn.op)} does not see its own effects on {key!r}"
+            text = f"{txn.op} does not see its own effects on {key!r}"
             yield Anomaly("internal", text, (txn.op,))
 
 
@@ -154,16 +153,16 @@ def _elements(txn: Txn, txns: Sequence[Txn], writers: dict[Name, int]) -> Iterat
     for key, elements, _ in txn.reads:
         if len(set(elements)) != len(elements):
             twice = next(e for e in elements if elements.count(e) > 1)
-            text = f"{cite(txn.op)} sees {show(twice)} of {key!r} twice"
+            text = f"{txn.op} sees {show(twice)} of {key!r} twice"
             yield Anomaly("duplicate-element", text, (txn.op,))
         for element in elements:
             if (key, element) not in writers:
-                text = f"{cite(txn.op)} sees {show(element)} in {key!r}, which nobody appended"
+                text = f"{txn.op} sees {show(element)} in {key!r}, which nobody appended"
                 yield Anomaly("phantom-element", text, (txn.op,))
                 continue
             writer = txns[writers[key, element]]
             if writer.op.outcome == "fail":
-                text = f"{cite(txn.op)} sees {show(element)} of {cite(writer.op)}, which failed"
+                text = f"{txn.op} sees {show(element)} of {writer.op}, which failed"
                 yield Anomaly("G1a", text, (writer.op, txn.op))
         yield from _halfway(txn, key, elements, txns, writers)
 
@@ -176,7 +175,7 @@ def _halfway(
     writer = txns[writers[key, last]] if (key, last) in writers else txn
     if writer is txn or writer.appends[key][-1] == last:
         return []
-    text = f"{cite(txn.op)} sees an intermediate state of {key!r} from {cite(writer.op)}"
+    text = f"{txn.op} sees an intermediate state of {key!r} from {writer.op}"
     return [Anomaly("G1b", text, (writer.op, txn.op))]
 
 
@@ -202,7 +201,7 @@ def _orders(txns: Sequence[Txn]) -> tuple[dict[Any, Order], list[Anomaly]]:
         for key, elements, _ in txn.reads:
             order = orders[key]
             if elements != order.elements[: len(elements)]:
-                text = f"{cite(txn.op)} and {cite(order.reader)} see {key!r} in incompatible orders"
+                text = f"{txn.op} and {order.reader} see {key!r} in incompatible orders"
                 found.append(Anomaly("incompatible-order", text, (txn.op, order.reader)))
     return orders, found
 
@@ -225,8 +224,8 @@ def _lost(txns: Sequence[Txn], orders: dict[Any, Order]) -> Iterator[Anomaly]:
                 if element in observed[key] or element in latest[key].elements:
                     continue
                 text = (
-                    f"{show(element)} was acknowledged by {cite(txn.op)} and is in no list of "
-                    f"{key!r}, though {cite(reader)} began later"
+                    f"{show(element)} was acknowledged by {txn.op} and is in no list of "
+                    f"{key!r}, though {reader} began later"
                 )
                 yield Anomaly("lost-element", text, (txn.op, reader))
 

@@ -30,7 +30,6 @@ from quorate.consistency.check.register_convergence import (
     saw,
 )
 from quorate.consistency.check.sets_and_counters import elements
-from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.validation import malformed
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
@@ -115,7 +114,7 @@ def _diverged(one: KeyHistory) -> Iterator[Anomaly]:
     for reads in (one.finals, one.digests):
         for read in reads[1:]:
             if not _same(reads[0].result, read.result, unordered=unordered):
-                text = f"{cite(reads[0])} and {cite(read)} differ"
+                text = f"{reads[0]} and {read} differ"
                 yield Anomaly("diverged", text, (reads[0], read))
                 break
 
@@ -160,7 +159,7 @@ def _collection(one: KeyHistory, *, remove_wins: bool) -> Iterator[Anomaly]:
                 any(remove_wins or knows.certainly(op, add) for op in done) for add in mine
             ):
                 text = (
-                    f"{cite(read)} shows {show(read.result)}, though {cite(gone[-1])} had observed "
+                    f"{read} shows {show(read.result)}, though {gone[-1]} had observed "
                     f"every add of {show(mine[0].value)}"
                 )
                 yield Anomaly("resurrected-element", text, (*mine, *gone, read))
@@ -168,7 +167,7 @@ def _collection(one: KeyHistory, *, remove_wins: bool) -> Iterator[Anomaly]:
             gone = removes.get(element, [])
             add = None if element in shown else _survivor(mine, gone, remove_wins=remove_wins)
             if add is not None:
-                text = f"{cite(add)} was acknowledged, and {cite(read)} does not show it"
+                text = f"{add} was acknowledged, and {read} does not show it"
                 yield Anomaly("lost-update", text, (add, read))
 
 
@@ -176,10 +175,10 @@ def _extra(
     read: Operation, element: Hashable, times: int, adds: Sequence[Operation]
 ) -> list[Anomaly]:
     if not adds:
-        text = f"{cite(read)} shows {show(element)}, which nobody added"
+        text = f"{read} shows {show(element)}, which nobody added"
         return [Anomaly("phantom-element", text, (read,))]
     if times > (1 if adds[0].f == "add" else len(adds)):
-        text = f"{cite(read)} shows {show(element)} {times} times"
+        text = f"{read} shows {show(element)} {times} times"
         return [Anomaly("duplicate-element", text, (*adds, read))]
     return []
 

@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from quorate.consistency.check.graph import Edge, Graph
-from quorate.consistency.check.history import Operation
-from quorate.consistency.check.timeline import describe
+from quorate.consistency.check.history import Operation, describe
 from quorate.consistency.check.verdict import Anomaly
 
 CYCLES_TRIED_MAX = 200

@@ -13,8 +13,9 @@ from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from typing import Any, Literal
 
-from quorate.consistency.check.values import Actor, Versions
+from quorate.consistency.check.values import Actor, Versions, named_versions, show
 from quorate.core.errors import QuorateError, UsageError
+from quorate.core.structures.shapes import is_dict, is_list_or_tuple
 
 Type = Literal["invoke", "ok", "fail", "unknown"]
 Outcome = Literal["ok", "fail", "unknown"]
@@ -96,6 +97,10 @@ class Operation:
     def where(self) -> str:
         """The operation's location, for messages."""
         return f"line {self.line}" if self.line else f"operation {self.id}"
+
+    def __str__(self) -> str:
+        """Name the operation and its place in the history."""
+        return f"{describe(self)!r} ({self.where})"
 
 
 @dataclass(slots=True)
@@ -366,3 +371,55 @@ def cut(operations: Iterable[Operation], position: int) -> list[Operation]:
         for op in operations
         if op.invoked < position
     ]
+
+
+def describe(operation: Operation) -> str:
+    """Format an operation, such as `write x 3` or `read x -> 2`, with its metadata."""
+    parts = [operation.f]
+    if operation.key is not None:
+        parts.append(str(operation.key))
+    if operation.f == "txn":
+        parts = [_transaction(operation)]
+    elif operation.value is not None:
+        parts.append(show(operation.value))
+    if operation.outcome != "ok":
+        parts.append(f"({operation.outcome})")
+    elif operation.f != "txn" and (operation.result is not None or operation.value is None):
+        parts.append(f"-> {show(operation.result)}")
+    for name, value in (
+        ("at", operation.host),
+        ("session", operation.session),
+        ("index", operation.witness[1] if operation.witness else None),
+        ("dot", operation.dot and list(operation.dot)),
+        ("saw", named_versions(operation.versions)),
+        ("shown", named_versions(operation.shown)),
+    ):
+        if value is not None:
+            parts.append(f"{name} {_word(value)}")
+    return " ".join(parts)
+
+
+def _transaction(operation: Operation) -> str:
+    """`[append x 1, r y [2]]`, or `if [...] then [...] else [...] -> held [...]`."""
+    body = operation.value
+    if not is_dict(body):
+        return f"txn {_steps(operation.result if operation.outcome == 'ok' else body)}"
+    words = {"compare": "if", "then": "then", "else": "else"}
+    parts = [f"{words[name]} {_steps(body[name])}" for name in words if body.get(name)]
+    if is_dict(answer := operation.result):
+        held = "held" if answer.get("held") else "not held"
+        parts.append(f"-> {held} {show(answer.get('results'))}")
+    return f"txn {' '.join(parts)}"
+
+
+def _steps(value: Any) -> str:
+    texts = [
+        " ".join(map(_word, step))
+        for step in (value if is_list_or_tuple(value) else ())
+        if is_list_or_tuple(step)
+    ]
+    return f"[{', '.join(texts)}]"
+
+
+def _word(value: object) -> str:
+    return value if isinstance(value, str) else show(value)

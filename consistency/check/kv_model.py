@@ -21,7 +21,7 @@ from typing import Any
 from quorate.consistency.check.graph import root_of
 from quorate.consistency.check.history import NEVER, Operation
 from quorate.consistency.check.model import Compiled, Rounds
-from quorate.consistency.check.validation import listed, malformed, pair, rows
+from quorate.consistency.check.validation import listed, malformed, pair, rows, unexpected
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly
 from quorate.consistency.check.wgl import State
@@ -220,7 +220,7 @@ def _branches(op: Operation) -> tuple[list[list[Any]], list[list[Any]], list[lis
     for compare in compares:
         target = compare[1] if len(compare) == 4 and isinstance(compare[1], str) else ""
         if target not in OPERATORS or compare[2] not in OPERATORS[target]:
-            raise malformed(op, f"{wanted}, not {show(compare)}")
+            raise unexpected(op, wanted, compare)
         if target != "value" and not isinstance(compare[3], bool if target == "exists" else int):
             raise malformed(op, f"a compare of {target} cannot be with {show(compare[3])}")
     wanted = "an operation is put, get or delete with its key"
@@ -228,7 +228,7 @@ def _branches(op: Operation) -> tuple[list[list[Any]], list[list[Any]], list[lis
     otherwise = rows(op, body.get("else", []), wanted, key_at=1)
     for do in then + otherwise:
         if do[0] not in ("put", "get", "delete") or len(do) != (3 if do[0] == "put" else 2):
-            raise malformed(op, f"{wanted}, not {show(do)}")
+            raise unexpected(op, wanted, do)
     return compares, then, otherwise
 
 
@@ -266,7 +266,7 @@ def _txn_code(op: Operation, slots: dict[Any, int]) -> KvCode:
             wanted = "a txn has one result per operation of the branch it took"
             results = listed(op, results, wanted)
             if len(results) != len(then if held else otherwise):
-                raise malformed(op, f"{wanted}, not {show(results)}")
+                raise unexpected(op, wanted, results)
     return (
         tuple((slots[key], target, operator, freeze(x)) for key, target, operator, x in compares),
         _dos(then, slots, results if held else None),

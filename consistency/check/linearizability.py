@@ -17,7 +17,6 @@ from itertools import chain
 from quorate.consistency.check import reported_order, shrink
 from quorate.consistency.check.history import BY_INVOCATION, NEVER, History, Operation, cut
 from quorate.consistency.check.model import Compiled, Model
-from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.consistency.check.wgl import STEPS_MAX, Search
 
@@ -102,7 +101,7 @@ def _refuted(name: str, compiled: Compiled, found: Search, example: Sequence[Ope
     return Anomaly(
         "not-linearizable",
         f"{name}: no order of its {len(compiled.operations)} operations explains every answer; "
-        f"none gets past {cite(stuck)}",
+        f"none gets past {stuck}",
         tuple(example) or (stuck,),
     )
 

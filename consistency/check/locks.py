@@ -15,7 +15,6 @@ from itertools import pairwise
 
 from quorate.consistency.check.history import BY_INVOCATION, History, Operation
 from quorate.consistency.check.sets_and_counters import by_key
-from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.validation import malformed
 from quorate.consistency.check.values import is_a
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
@@ -50,7 +49,7 @@ def _twice(grants: Sequence[Operation], tokens: dict[Operation, int]) -> Iterato
     for op in grants:
         other = first.setdefault(tokens[op], op)
         if other is not op:
-            text = f"{cite(other)} and {cite(op)} have the same token"
+            text = f"{other} and {op} have the same token"
             yield Anomaly("duplicate-token", text, (other, op))
 
 
@@ -70,7 +69,7 @@ def _grows(
         mine = tokens[op]
         before = tokens[highest]
         if mine < before or (strictly and mine == before):
-            text = f"{cite(op)} has token {mine}, but the earlier {cite(highest)} had {before}"
+            text = f"{op} has token {mine}, but the earlier {highest} had {before}"
             yield Anomaly(kind, text, (highest, op))
 
 
@@ -80,7 +79,7 @@ def _log_order(effects: Sequence[Operation], tokens: dict[Operation, int]) -> It
     placed.sort(key=lambda pair: pair[0])
     for (_, one), (_, other) in pairwise(placed):
         if tokens[other] < tokens[one]:
-            text = f"{cite(other)} was accepted after {cite(one)}, with a lower token"
+            text = f"{other} was accepted after {one}, with a lower token"
             yield Anomaly("fenced-effect-accepted", text, (one, other))
 
 
@@ -97,5 +96,5 @@ def _ungranted(
         if grant is None and any(other.invoked < op.ended for other in lost):
             continue
         if grant is None or grant.invoked > op.ended:
-            text = f"{cite(op)} was accepted with a token that nobody had been granted"
+            text = f"{op} was accepted with a token that nobody had been granted"
             yield Anomaly("phantom-token", text, (op,))

@@ -10,7 +10,6 @@ from collections.abc import Hashable, Iterator, Sequence
 
 from quorate.consistency.check.history import Key, Operation
 from quorate.consistency.check.sets_and_counters import elements
-from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.validation import pair
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly
@@ -41,7 +40,7 @@ def _written(updates: Sequence[Operation]) -> tuple[list[Operation], dict[Hashab
 
 
 def _superseded(writer: Operation, newer: Operation, read: Operation) -> Anomaly:
-    text = f"{cite(read)} shows {cite(writer)}, which {cite(newer)} had replaced"
+    text = f"{read} shows {writer}, which {newer} had replaced"
     return Anomaly("superseded-write", text, (writer, newer, read))
 
 
@@ -52,10 +51,10 @@ def check_register(updates: Sequence[Operation], finals: Sequence[Operation]) ->
         writer = by_value.get(freeze(read.result))
         if writer is None and read.result is None:
             if lost := next((op for op in writes if op.outcome == "ok"), None):
-                text = f"{cite(lost)} was acknowledged, and {cite(read)} shows no value"
+                text = f"{lost} was acknowledged, and {read} shows no value"
                 yield Anomaly("lost-update", text, (lost, read))
         elif writer is None:
-            text = f"{cite(read)} shows a value that nobody wrote"
+            text = f"{read} shows a value that nobody wrote"
             yield Anomaly("phantom-value", text, (read,))
         elif (newer := replaced(writer, writes)) and freeze(newer.value) != freeze(writer.value):
             yield _superseded(writer, newer, read)
@@ -69,13 +68,13 @@ def check_siblings(updates: Sequence[Operation], finals: Sequence[Operation]) ->
         for value in shown:
             writer = by_value.get(value)
             if writer is None:
-                text = f"{cite(read)} shows {show(value)}, which nobody wrote"
+                text = f"{read} shows {show(value)}, which nobody wrote"
                 yield Anomaly("phantom-value", text, (read,))
             elif newer := replaced(writer, writes):
                 yield _superseded(writer, newer, read)
         for op in writes:
             if op.outcome == "ok" and freeze(op.value) not in shown and _alive(op, writes):
-                text = f"{cite(op)} was acknowledged and never replaced: {cite(read)} lacks it"
+                text = f"{op} was acknowledged and never replaced: {read} lacks it"
                 yield Anomaly("lost-update", text, (op, read))
 
 
@@ -103,7 +102,7 @@ def check_feed(
     return [
         Anomaly(
             "missing-conflict",
-            f"{cite(op)} was acknowledged, lost to a concurrent write, and is in no conflict feed",
+            f"{op} was acknowledged, lost to a concurrent write, and is in no conflict feed",
             (*writes, *finals, *feeds),
         )
         for op in writes

@@ -14,7 +14,6 @@ from typing import Literal, NamedTuple
 
 from quorate.consistency.check.history import NEVER, Operation
 from quorate.consistency.check.model import Compiled
-from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.verdict import Anomaly
 from quorate.consistency.check.wgl import Call, search
 
@@ -61,7 +60,7 @@ def check(compiled: Compiled, steps_max: int) -> WitnessResult:
         op = ordered[found.stuck]
         anomaly = Anomaly(
             KIND,
-            f"replaying in the order of the indices does not give {cite(op)}",
+            f"replaying in the order of the indices does not give {op}",
             (op,),
         )
     return WitnessResult("absent", steps) if shared else WitnessResult("wrong", steps, [anomaly])
@@ -78,7 +77,7 @@ def _terms(ordered: Sequence[Operation]) -> Anomaly | None:
     for before, op in pairwise(ordered):
         assert before.witness and op.witness
         if before.witness[0] > op.witness[0]:
-            text = f"{cite(before)} has a later term at an earlier index than {cite(op)}"
+            text = f"{before} has a later term at an earlier index than {op}"
             return Anomaly(KIND, text, (before, op))
     return None
 
@@ -88,7 +87,7 @@ def _real_time(ordered: Sequence[Operation]) -> Anomaly | None:
     first: Operation | None = None
     for op in reversed(ordered):
         if first and first.ended < op.invoked:
-            text = f"{cite(op)} began after {cite(first)} had ended, but precedes it in the log"
+            text = f"{op} began after {first} had ended, but precedes it in the log"
             return Anomaly(KIND, text, (first, op))
         if first is None or op.ended < first.ended:
             first = op

@@ -23,7 +23,6 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from quorate.consistency.check.history import History, Key, Operation
-from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.values import (
     Actor,
     Versions,
@@ -232,10 +231,7 @@ class _Checker:
         through: Operation | None,
     ) -> None:
         lacks = named_versions(beyond(obligation.versions, seen))
-        via = f", on which {cite(through)} depends" if through else ""
-        text = (
-            f"session {op.session}: {cite(op)} has not seen {show(lacks)} of "
-            f"{cite(obligation.cause)}{via}"
-        )
+        via = f", on which {through} depends" if through else ""
+        text = f"session {op.session}: {op} has not seen {show(lacks)} of {obligation.cause}{via}"
         involved = dict.fromkeys(filter(None, (obligation.cause, through, op)))
         self.found.append(Anomaly(why, text, tuple(involved)))

@@ -19,7 +19,6 @@ from quorate.consistency.check.history import (
     Key,
     Operation,
 )
-from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.validation import malformed
 from quorate.consistency.check.values import freeze, is_a, show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
@@ -92,13 +91,13 @@ def _shown(read: Operation, tried: dict[Hashable, Operation]) -> Iterator[Anomal
     for element, times in Counter(map(freeze, elements(read))).items():
         add = tried.get(element)
         if add is None or add.invoked > read.ended:
-            text = f"{cite(read)} shows {show(element)}, which nobody had added"
+            text = f"{read} shows {show(element)}, which nobody had added"
             yield Anomaly("phantom-element", text, (read,))
         elif add.outcome == "fail":
-            text = f"{cite(read)} shows {show(element)} from {cite(add)}, which failed"
+            text = f"{read} shows {show(element)} from {add}, which failed"
             yield Anomaly("failed-yet-applied", text, (add, read))
         elif times > 1:
-            text = f"{cite(read)} shows {show(element)} {times} times"
+            text = f"{read} shows {show(element)} {times} times"
             yield Anomaly("duplicate-element", text, (add, read))
 
 
@@ -107,7 +106,7 @@ def _kept(read: Operation, adds: Sequence[Operation]) -> list[Anomaly]:
     return [
         Anomaly(
             "lost-element",
-            f"{cite(add)} was acknowledged, and {cite(read)} does not show it",
+            f"{add} was acknowledged, and {read} does not show it",
             (add, read),
         )
         for add in adds
@@ -162,7 +161,7 @@ def wrong_count(read: Operation, updates: Sequence[Operation], *, final: bool) -
     if low <= read.result <= high and _reachable(read.result - must, may):
         return []
     kind = "lost-update" if read.result < low else "phantom-count"
-    text = f"{cite(read)}: expected {low} to {high}; the acknowledged updates total {must}"
+    text = f"{read}: expected {low} to {high}; the acknowledged updates total {must}"
     return [Anomaly(kind, text, (*(op for op in updates if op.outcome != "fail"), read))]
 
 

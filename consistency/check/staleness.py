@@ -15,7 +15,6 @@ from bisect import bisect_left, bisect_right
 from itertools import accumulate
 
 from quorate.consistency.check.history import History, Key, Operation
-from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.validation import malformed, number
 from quorate.consistency.check.values import Actor, Versions
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
@@ -130,9 +129,7 @@ def _too_old(
         place = writes.last_before(before_s)
         if place >= 0 and writes.seqs[place] > seen.get(actor, 0):
             missed = writes.writes[place]
-            text = (
-                f"{cite(op)} lacks {cite(missed)}, acknowledged more than {ms:g} ms before it began"
-            )
+            text = f"{op} lacks {missed}, acknowledged more than {ms:g} ms before it began"
             return [Anomaly("too-old", text, (missed, op))]
     return []
 
@@ -154,6 +151,6 @@ def _too_many(
                 continue
             lacked[missed.id] = missed
             if len(lacked) > versions:
-                text = f"{cite(op)} lags more than {versions} acknowledged versions behind"
+                text = f"{op} lags more than {versions} acknowledged versions behind"
                 return [Anomaly("too-many-versions", text, (*lacked.values(), op))]
     return []

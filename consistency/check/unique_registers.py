@@ -18,7 +18,6 @@ from itertools import pairwise
 from typing import Any
 
 from quorate.consistency.check.history import BY_INVOCATION, NEVER, Operation
-from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.values import show
 from quorate.consistency.check.verdict import Anomaly
 
@@ -79,11 +78,9 @@ def check(
     for op, value in observed:
         cluster = clusters.get(value)
         if cluster is None:
-            found.append(
-                _anomaly("phantom-value", f"{cite(op)} read a value that nobody wrote", op)
-            )
+            found.append(_anomaly("phantom-value", f"{op} read a value that nobody wrote", op))
         elif cluster.writer and op.ended < cluster.writer.invoked:
-            text = f"{cite(op)} ended before {cite(cluster.writer)} began"
+            text = f"{op} ended before {cluster.writer} began"
             found.append(_anomaly("read-from-the-future", text, op, cluster.writer))
         elif cluster.writer is not op:
             cluster.add(op)
@@ -109,13 +106,13 @@ def _overlaps(clusters: list[_Cluster], values: Sequence[Any]) -> list[Anomaly]:
 
 def _between(inner: _Cluster, outer: _Cluster, values: Sequence[Any]) -> Anomaly:
     """Report that `inner` took effect while the register must have held the value of `outer`."""
-    first = f"the end of {cite(outer.first)}" if outer.first else "the beginning"
-    last = cite(outer.last) if outer.last else ""
+    first = f"the end of {outer.first}" if outer.first else "the beginning"
+    last = outer.last or ""
     middle = inner.first or inner.last
     assert middle is not None
     text = (
         f"the register held {show(values[outer.value])} from {first} to the beginning of {last}, "
-        f"and yet {show(values[inner.value])} in between: {cite(middle)}"
+        f"and yet {show(values[inner.value])} in between: {middle}"
     )
     return _anomaly("stale-read", text, *{*outer.operations(), *inner.operations()})
 

@@ -13,10 +13,15 @@ def malformed(op: Operation, text: str) -> MalformedHistory:
     return MalformedHistory(f"{op.where}: {text}")
 
 
+def unexpected(op: Operation, wanted: str, value: object) -> MalformedHistory:
+    """Return the error for a value that does not have the `wanted` shape."""
+    return malformed(op, f"{wanted}, not {show(value)}")
+
+
 def listed(op: Operation, value: Any, wanted: str) -> list[Any]:
     """Return `value` as a list. `wanted` describes the expected shape for the error message."""
     if not is_list_or_tuple(value):
-        raise malformed(op, f"{wanted}, not {show(value)}")
+        raise unexpected(op, wanted, value)
     return list(value)
 
 
@@ -24,7 +29,7 @@ def pair(op: Operation, value: Any, wanted: str) -> list[Any]:
     """Return `value` as a list of two items."""
     items = listed(op, value, wanted)
     if len(items) != 2:
-        raise malformed(op, f"{wanted}, not {show(items)}")
+        raise unexpected(op, wanted, items)
     return items
 
 
@@ -34,7 +39,7 @@ def rows(op: Operation, value: Any, wanted: str, *, key_at: int) -> list[list[An
     for item in listed(op, value, wanted):
         row = listed(op, item, wanted)
         if len(row) <= key_at or not isinstance(row[key_at], str | int):
-            raise malformed(op, f"{wanted}, not {show(row)}")
+            raise unexpected(op, wanted, row)
         found.append(row)
     return found
 
@@ -44,5 +49,5 @@ def number(op: Operation, value: Any, wanted: str) -> float | None:
     if value is None:
         return None
     if not is_a(value, int, float) or not value >= 0:
-        raise malformed(op, f"{wanted}, not {show(value)}")
+        raise unexpected(op, wanted, value)
     return value

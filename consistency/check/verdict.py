@@ -9,8 +9,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from quorate.consistency.check.history import History, Operation
-from quorate.consistency.check.timeline import describe, timeline
+from quorate.consistency.check.history import History, Operation, describe
+from quorate.consistency.check.timeline import timeline
 
 Word = Literal["held", "broken", "unknown"]
 ANOMALIES_SHOWN_MAX = 10

@@ -65,7 +65,7 @@ class VersionVectors:
             return "versions"
         if all(op.witness is not None for op in done):
             return "log"
-        if len({op.session for op in writes}) == 1 and len({op.process for op in writes}) == 1:
+        if len({(op.session, op.process) for op in writes}) == 1:
             for number, op in enumerate(writes, 1):
                 self._number[op.id] = number
             return "order"
@@ -78,9 +78,7 @@ class VersionVectors:
             return None if op.witness is None else {LOG: op.witness[1]}
         if scheme == "order":
             return {ORDER: self._number[op.id]} if op.id in self._number else None
-        if op.dot is not None:
-            return {op.dot[0]: op.dot[1]}
-        return op.versions
+        return dict([op.dot]) if op.dot else op.versions
 
     def seen(self, op: Operation) -> Versions | None:
         """Return the vector of the state that this read returned, or None if it is unknown."""

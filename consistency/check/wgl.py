@@ -14,6 +14,7 @@ tried last.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any, NamedTuple
 
@@ -123,14 +124,9 @@ def search(calls: Sequence[Call], initial: State, step: Step, steps_max: int = S
     maybe_gives = [calls[i].gives for i in maybe]
     tracked = all(call.pure or call.gives is not None for call in calls)
     # For each state, count the pending operations that require it and that produce it.
-    states = (None, initial, *needs, *gives, *maybe_gives)
-    needed = dict.fromkeys(states, 0)
-    given = dict.fromkeys(states, 0)
-    for wanted, more in zip(needs, gives, strict=True):
-        needed[wanted] += 1
-        given[more] += 1
-    for more in maybe_gives:
-        given[more] += 1
+    zeros = dict.fromkeys((None, initial, *needs, *gives, *maybe_gives), 0)
+    needed = {**zeros, **Counter(needs)}
+    given = {**zeros, **Counter(gives + maybe_gives)}
     maybe_codes = [calls[i].code for i in maybe]
     maybe_from = [calls[i].invoked for i in maybe]
     count = len(known)
