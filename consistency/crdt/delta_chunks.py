@@ -19,6 +19,7 @@ from quorate.consistency.crdt.base import Crdt
 from quorate.consistency.crdt.counters import GCounter, PnCounter
 from quorate.consistency.crdt.dot_store import DotStore
 from quorate.consistency.crdt.maps import OrMap
+from quorate.consistency.merkle.ports import START, Place
 from quorate.consistency.versions.context import (
     CausalContext,
     Spans,
@@ -28,9 +29,6 @@ from quorate.consistency.versions.context import (
     without,
 )
 
-Place = tuple[int, int, int]
-"""A cursor (phase, actor, seq). Everything up to it has been sent."""
-START: Final[Place] = (0, 0, 0)
 NUMBER_BYTES: Final = 10
 """The maximum encoded size of a number, a string header or one end of an interval."""
 DOTS_MAX = 4096

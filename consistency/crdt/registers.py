@@ -7,6 +7,7 @@ which shows the greatest (stamp, actor, seq) but keeps the others.
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
@@ -18,22 +19,34 @@ from quorate.core.values.codec import Malformed
 Stamped = tuple[int, bytes]
 
 
-class LwwRegister(DotStore[Stamped]):
+class _Register[P](DotStore[P]):
+    """A write replaces the values that it has seen."""
+
+    __slots__ = ()
+    ops: ClassVar[Mapping[str, tuple[int, int]]] = {"set": (1, 1), "reset": (0, 0)}
+
+    def apply_op(
+        self, op: str, args: list[Any], actor: int, seq: int, stamp: int, delta: _Register[P]
+    ) -> None:
+        data = element_bytes(args[0], REGISTER_BYTES_MAX, "a value") if op == "set" else None
+        self.remove_all(delta.context)
+        if data is not None:
+            for store in (self, delta):
+                store.put_dot(actor, seq, self._payload(stamp, data))
+
+    @abstractmethod
+    def _payload(self, stamp: int, data: bytes) -> P: ...
+
+
+class LwwRegister(_Register[Stamped]):
     """A register with `set(value)` and `reset`. The last write by stamp, then actor, wins."""
 
     __slots__ = ()
     kind = "lww_register"
     code = 6
-    ops: ClassVar[Mapping[str, tuple[int, int]]] = {"set": (1, 1), "reset": (0, 0)}
 
-    def apply_op(
-        self, op: str, args: list[Any], actor: int, seq: int, stamp: int, delta: LwwRegister
-    ) -> None:
-        data = element_bytes(args[0], REGISTER_BYTES_MAX, "a value") if op == "set" else None
-        self.remove_all(delta.context)
-        if data is not None:
-            self.put_dot(actor, seq, (stamp, data))
-            delta.put_dot(actor, seq, (stamp, data))
+    def _payload(self, stamp: int, data: bytes) -> Stamped:
+        return stamp, data
 
     def winner(self) -> bytes | None:
         """The value shown, encoded."""
@@ -56,22 +69,15 @@ class LwwRegister(DotStore[Stamped]):
         return natural(stamp, "a stamp"), value_bytes(data, "a value")
 
 
-class MvRegister(DotStore[bytes]):
+class MvRegister(_Register[bytes]):
     """A register with `set(value)` and `reset`. Its value lists all concurrent writes."""
 
     __slots__ = ()
     kind = "mv_register"
     code = 7
-    ops: ClassVar[Mapping[str, tuple[int, int]]] = {"set": (1, 1), "reset": (0, 0)}
 
-    def apply_op(
-        self, op: str, args: list[Any], actor: int, seq: int, stamp: int, delta: MvRegister
-    ) -> None:
-        data = element_bytes(args[0], REGISTER_BYTES_MAX, "a value") if op == "set" else None
-        self.remove_all(delta.context)
-        if data is not None:
-            self.put_dot(actor, seq, data)
-            delta.put_dot(actor, seq, data)
+    def _payload(self, stamp: int, data: bytes) -> bytes:
+        return data
 
     def value(self) -> list[Any]:
         found = {data for held in self.dots.values() for data in held.values()}

@@ -9,7 +9,7 @@ from quorate.consistency.merkle.tree import BucketTree
 
 Message = dict[str, Any]
 Place = tuple[int, int, int]
-"""A cursor in a large state."""
+"""A cursor (phase, actor, seq) in a large state. Everything up to it has been sent."""
 START: Place = (0, 0, 0)
 Send = Callable[[str, Message, bool], bool]
 """(peer, message, bulk): False when there is no link or no room."""

@@ -25,7 +25,6 @@ class StoreDef(NamedTuple):
     resolver: Resolver = "lww"
     merge: Callable[[list[Any]], Any] | None = None
     replicas: int = 3
-    siblings_max: int = SIBLINGS_MAX
 
     def check(self) -> StoreDef:
         """Return the definition, or raise `ConfigError` if it is invalid."""
@@ -35,11 +34,8 @@ class StoreDef(NamedTuple):
                 f"store {self.name!r}: no resolver {self.resolver!r}; use one of "
                 f"{', '.join(RESOLVERS)}"
             )
-        if not 1 <= self.replicas <= 64 or not 1 <= self.siblings_max <= 4096:
-            raise ConfigError(
-                f"store {self.name!r}: replicas must be 1 to 64 (is {self.replicas}), "
-                f"siblings_max 1 to 4096 (is {self.siblings_max})"
-            )
+        if not 1 <= self.replicas <= 64:
+            raise ConfigError(f"store {self.name!r}: replicas must be 1 to 64 (is {self.replicas})")
         return self
 
 

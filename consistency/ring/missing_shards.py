@@ -115,8 +115,8 @@ class AbsentMembers:
 
     def add(self, unheard: ByMember, orphans: ByMember) -> None:
         """Record members that did not answer, and shards that only unreachable members hold."""
-        shards = _union(self._shards, unheard, orphans)
-        orphans = _union(self.orphans, orphans)
+        shards = merged(self._shards, unheard, orphans)
+        orphans = merged(self.orphans, orphans)
         if (shards, orphans) != (self._shards, self.orphans):
             self._restart_comparisons()
             self._replace(shards, orphans)
@@ -243,7 +243,8 @@ class AbsentMembers:
         self._context.sync(peer, parts, done)
 
 
-def _union(*records: ByMember) -> ByMember:
+def merged(*records: ByMember) -> ByMember:
+    """Return each member's shards in any of the records. Members without shards are omitted."""
     found: ByMember = {}
     for record in records:
         for member, shards in record.items():

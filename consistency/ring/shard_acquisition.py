@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.ring.context import PeerBackoff, RingContext
-from quorate.consistency.ring.missing_shards import NO_SHARDS, AbsentMembers, ByMember
+from quorate.consistency.ring.missing_shards import NO_SHARDS, AbsentMembers, ByMember, merged
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring, Shard
 from quorate.consistency.ring.ports import EMPTY
 
@@ -174,8 +174,7 @@ class ShardAcquisition:
         """
         if epoch != self._epoch:
             return
-        for member, shards in orphans.items():
-            self._inherited[member] = self._inherited.get(member, NO_SHARDS) | shards
+        self._inherited = merged(self._inherited, orphans)
         self._members.discard(peer)
         self._refills[peer] = refill
         self.absent.on_spoke(peer)

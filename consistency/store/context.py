@@ -315,10 +315,8 @@ class StoreContext(ReplicaHooks):
         for partition in range(PARTITIONS):
             if not self.ready(partition, replicas) or self.unheard(partition, replicas):
                 return False
-        if ring.before is not None:
-            both = {*ring.hosts, *ring.before}
-            return len(both) <= replicas and self.host_id in ring.before
-        return len(ring.hosts) <= replicas and self.host_id in ring.hosts
+        former = ring.hosts if ring.before is None else ring.before
+        return len({*ring.hosts, *former}) <= replicas and self.host_id in former
 
     def homes(self, partition: int, replicas: int) -> tuple[str, ...]:
         """Return the hosts that have a complete copy of a partition.
@@ -417,8 +415,7 @@ class StoreContext(ReplicaHooks):
 
     def on_conflict(self, conflict: Conflict) -> None:
         self.conflict_notifier.notify()
-        listener = self.conflict_listeners.get(conflict.store)
-        if listener is not None:
+        if listener := self.conflict_listeners.get(conflict.store):
             listener(conflict)
         if self.watcher is not None:
             self.watcher.on_conflict(conflict)

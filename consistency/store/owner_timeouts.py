@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
+from math import inf
 from typing import Any, Final
 
 from quorate.core.errors import OutcomeUnknown, QuorateError
@@ -75,15 +76,16 @@ class OwnerTimeouts:
 
     def has_failed(self, peer: str) -> bool:
         """Return whether `peer` has had a failure within `FAILURE_MEMORY_S`."""
-        return self._now() - self._failed_at.get(peer, float("-inf")) < FAILURE_MEMORY_S
+        return self._age_s(self._failed_at, peer) < FAILURE_MEMORY_S
 
     def refresh(self, peer: str) -> None:
         """Ping `peer` if its last report on its disk is older than `RECENT_S`."""
-        if self._report_age_s(peer) > RECENT_S:
+        if self._age_s(self._pong_at, peer) > RECENT_S:
             self.ping(peer)
 
-    def _report_age_s(self, peer: str) -> float:
-        return self._now() - self._pong_at.get(peer, float("-inf"))
+    def _age_s(self, times: dict[str, float], peer: str) -> float:
+        """Return the seconds since the peer's time in `times`, or infinity if it has none."""
+        return self._now() - times.get(peer, -inf)
 
     def is_silent(self, peer: str, for_s: float = SILENT_S) -> bool:
         """Return whether the answer of `peer` to a ping is overdue by `for_s` seconds."""
@@ -92,13 +94,12 @@ class OwnerTimeouts:
 
     def is_answering(self, peer: str) -> bool:
         """Return whether `peer` has answered within `RECENT_S`, and no answer is late."""
-        answered_at = self._answered_at.get(peer)
-        asked_at = self._asked_at.get(peer)
-        if answered_at is None or self._now() - answered_at > RECENT_S or self.is_silent(peer):
-            return False
-        if self._report_age_s(peer) > REPORT_AGE_MAX_S:
-            return False
-        return asked_at is None or not self._is_overdue(peer, asked_at, LATE_S)
+        return not (
+            self._age_s(self._answered_at, peer) > RECENT_S
+            or self.is_silent(peer)
+            or self._age_s(self._pong_at, peer) > REPORT_AGE_MAX_S
+            or self._is_overdue(peer, self._asked_at.get(peer, inf), LATE_S)
+        )
 
     def _is_overdue(self, peer: str, sent_at: float, by_s: float) -> bool:
         return self._now() - sent_at >= by_s + 2 * (self._rtt_s(peer) or 0.0)

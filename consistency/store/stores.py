@@ -129,7 +129,7 @@ class HostStores:
                 )
             if merge is not None and merge is not semantic_merge:
                 check_merge(merge, samples)
-        return StoreDef(name, resolver, merge, replicas, SIBLINGS_MAX).check()
+        return StoreDef(name, resolver, merge, replicas).check()
 
     def _parts_of(self, declared: StoreDef, *, defined: bool) -> StoreComponents:
         name = declared.name
@@ -202,8 +202,7 @@ class HostStores:
                         await plane.group.read_point("local", ASK_S)
                         declared = declare()
                     await plane.catalog.agree(declared, ASK_S)
-                    if not plane.keyring.is_ready():
-                        await plane.keyring.ready(ASK_S)
+                    await plane.keyring.ready(ASK_S)
                     break
                 except Unavailable as error:
                     plane.check()
