@@ -23,8 +23,6 @@ class Edge(NamedTuple):
 class Graph:
     """A graph with integer nodes, stored as adjacency lists."""
 
-    __slots__ = ("edges",)
-
     def __init__(self, nodes: int) -> None:
         self.edges: list[list[Edge]] = [[] for _ in range(nodes)]
 

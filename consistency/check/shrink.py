@@ -7,17 +7,16 @@ Input", 2002).
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 
 TRIES_MAX = 600
 
 
+@dataclass
 class ShrinkBudget:
     """The remaining number of attempts of a shrinker."""
 
-    __slots__ = ("left",)
-
-    def __init__(self, left: int = TRIES_MAX) -> None:
-        self.left = left
+    left: int = TRIES_MAX
 
     def take(self) -> bool:
         self.left -= 1

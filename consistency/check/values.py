@@ -55,8 +55,6 @@ INITIAL = 0
 class ValueInterner:
     """Maps equal values to the same small integer, so that the search compares integers."""
 
-    __slots__ = ("_known", "values")
-
     def __init__(self) -> None:
         self._known: dict[Hashable, int] = {None: INITIAL}
         self.values: list[Any] = [None]

@@ -45,8 +45,6 @@ def is_write(op: Operation) -> bool:
 class VersionVectors:
     """The version vectors of the operations in one history."""
 
-    __slots__ = ("_number", "_schemes", "_writers")
-
     def __init__(self, operations: Sequence[Operation]) -> None:
         self._writers: dict[tuple[Key, Hashable], Operation | None] = {}
         """By key and value; None for a value that was written twice."""

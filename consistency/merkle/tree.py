@@ -70,8 +70,6 @@ def children(level: array[int], node: int) -> array[int]:
 class BucketTree:
     """The digests of one store. Only `toggle` and `load_page` change them."""
 
-    __slots__ = ("_levels", "_roots", "_stale", "_unsaved")
-
     def __init__(self) -> None:
         self._levels = [array("Q", bytes(8 * width)) for width in WIDTH]
         self._stale = bytearray(PAGES)  # pages whose nodes above the buckets are out of date

@@ -35,8 +35,6 @@ class KeySource(Protocol):
 class KeyOrder:
     """The key index of one store on one host."""
 
-    __slots__ = ("_at", "_complete", "_fresh", "_held", "_names", "_together", "dead")
-
     def __init__(self, store: str, held: KeySource) -> None:
         self._held = held
         self._together = lives_together(store)

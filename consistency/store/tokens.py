@@ -50,8 +50,6 @@ def key_of_secret(secret: str) -> bytes:
 class TokenSigner:
     """Signs and verifies the tokens of one cluster."""
 
-    __slots__ = ("_head", "_key")
-
     def __init__(self, cluster: str, key: bytes) -> None:
         if len(key) != KEY_BYTES:
             raise ForgedToken(f"a session key has {KEY_BYTES} bytes, not {len(key)}")

@@ -13,6 +13,7 @@ Source: Almeida, Shoker, Baquero, "Delta State Replicated Data Types" (2018), se
 from __future__ import annotations
 
 from bisect import bisect_left
+from dataclasses import dataclass, field
 from itertools import batched, pairwise
 from typing import Any, Final
 
@@ -66,21 +67,11 @@ def inside(spans: Spans, seq: int) -> bool:
     return bisect_left(spans, seq) % 2 == 1
 
 
+@dataclass(slots=True)
 class CausalContext:
     """A set of dots. Mutable; `copy()` is cheap."""
 
-    __slots__ = ("spans",)
-
-    def __init__(self, spans: dict[int, Spans] | None = None) -> None:
-        self.spans: dict[int, Spans] = {} if spans is None else spans
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, CausalContext) and self.spans == other.spans
-
-    __hash__ = None  # pyright: ignore[reportAssignmentType]  # mutable
-
-    def __repr__(self) -> str:
-        return f"CausalContext({self.spans})"
+    spans: dict[int, Spans] = field(default_factory=dict)
 
     def contains(self, actor: int, seq: int) -> bool:
         spans = self.spans.get(actor)

@@ -34,18 +34,6 @@ class ClockAhead(Unavailable):
 class HybridClock:
     """The hybrid logical clock of one host. It is not thread-safe."""
 
-    __slots__ = (
-        "_checked_at",
-        "_clock",
-        "_difference_ms",
-        "_drift_max_ms",
-        "_last",
-        "_monotonic",
-        "_offset_ms",
-        "_slew_at",
-        "walls_agree",
-    )
-
     def __init__(self, clock: Clock, *, drift_max_ms: int = 1000) -> None:
         """Create a clock that rejects stamps more than `drift_max_ms` ahead of it."""
         self._clock = clock

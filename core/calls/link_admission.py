@@ -31,8 +31,6 @@ def flow_by_size(name: str, size_bytes: int) -> Hashable:
 class LinkSpeed:
     """Measures how long a busy link takes for a byte."""
 
-    __slots__ = ("_byte_s", "_known_until", "_samples", "_sent_bytes", "_took_s")
-
     def __init__(self) -> None:
         self._samples: deque[tuple[float, float]] = deque(maxlen=SAMPLES_MAX)
         self._took_s = self._sent_bytes = self._byte_s = self._known_until = 0.0

@@ -13,8 +13,6 @@ from itertools import takewhile
 class PrefixIndex[T]:
     """Items indexed by prefix. An empty index is false."""
 
-    __slots__ = ("_by_prefix", "_lengths")
-
     def __init__(self) -> None:
         self._by_prefix: dict[str, dict[T, None]] = {}
         self._lengths: dict[int, int] = {}

@@ -16,8 +16,6 @@ CHUNK_NAMES_MAX = 1024
 class SortedNames:
     """A set of strings in code point order."""
 
-    __slots__ = ("_chunks", "_firsts", "_joined")
-
     def __init__(self, names: Iterable[str] = ()) -> None:
         ordered = sorted(set(names))
         half = CHUNK_NAMES_MAX // 2

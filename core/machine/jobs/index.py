@@ -20,8 +20,6 @@ HEAD_READ_ROWS: Final = 128
 class Index:
     """The index rows of all queues. A row must not be added while it exists."""
 
-    __slots__ = ("_store", "unsaved")
-
     def __init__(self, store: Store) -> None:
         self._store = store
         self.unsaved: dict[bytes, bytes] = {}

@@ -27,8 +27,6 @@ INDEXED_JOBS_MAX: Final = 4096
 class JobReads:
     """The queries of one state machine."""
 
-    __slots__ = ("_store", "_table")
-
     def __init__(self, store: Store, table: JobTable) -> None:
         self._store = store
         self._table = table

@@ -81,8 +81,6 @@ _NEW_FIELDS: Final = tuple(JobRow(0, 0))[2:-1]
 class JobApplier:
     """The job commands, except for the leader's, which are in `DueJobs`."""
 
-    __slots__ = ("_due", "_fx", "_kv", "_table")
-
     def __init__(self, fx: WriteBatch, table: JobTable, due: DueJobs, kv: KvSpace) -> None:
         self._kv = kv
         self._fx = fx

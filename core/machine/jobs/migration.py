@@ -37,9 +37,7 @@ _ERRORS: Final = (ValueError, TypeError, LookupError, struct.error)
 class LegacyJobs:
     """The old rows. `saved` is what `saved()` returned."""
 
-    __slots__ = ("_emptied", "_fx", "_kv", "_start", "is_frozen")
-
-    def __init__(self, fx: WriteBatch, kv: KvSpace, saved: Sequence[Any] = (False, 0, "")) -> None:
+    def __init__(self, fx: WriteBatch, kv: KvSpace, saved: Sequence[Any]) -> None:
         self._fx = fx
         self._kv = kv
         self.is_frozen: bool = saved[0]

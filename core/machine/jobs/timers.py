@@ -17,8 +17,6 @@ from quorate.core.values import codec
 class DueJobs:
     """The leader's commands. `tick_ms` returns the cluster time of the last tick."""
 
-    __slots__ = ("_fx", "_table", "_tick_ms")
-
     def __init__(self, fx: WriteBatch, table: JobTable, tick_ms: Callable[[], int]) -> None:
         self._fx = fx
         self._table = table
