@@ -216,16 +216,15 @@ class Cache(PublicApi):
         lookup = self._reader.lookup(machine, cache_options.check_key(key))
         entry = lookup.entry
         if (
-            entry is None
-            or entry.failed
-            or self._reader.verdict(machine, key, lookup) != "fresh"
-            or await self._is_outdated(entry)
+            entry
+            and not entry.failed
+            and self._reader.verdict(machine, key, lookup) == "fresh"
+            and not await self._is_outdated(entry)
         ):
-            return own_copy(default)
-        self._index.touch(key)
-        self._counts["hits"] += 1
-        with suppress(codec.Malformed):  # written by another version: treat it as a miss
-            return codec.decode_value(entry.value)
+            self._index.touch(key)
+            self._counts["hits"] += 1
+            with suppress(codec.Malformed):  # written by another version: treat it as a miss
+                return codec.decode_value(entry.value)
         return own_copy(default)
 
     async def invalidate(self, key: str, **change: Unpack[WriteKeywords]) -> Applied:

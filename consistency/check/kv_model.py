@@ -15,7 +15,8 @@ is 0 for a missing key and increases by 1 with each put. A missing result is not
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from operator import eq, gt, lt, ne
 from typing import Any
 
 from quorate.consistency.check.graph import root_of
@@ -37,6 +38,7 @@ Do = tuple[str, int, Hashable, Hashable]
 KvCode = tuple[tuple[Compare, ...], tuple[Do, ...], tuple[Do, ...], bool | None]
 """Compares, then, else, and whether the compares held (None: not known)."""
 OPERATORS = {"value": ("=", "!="), "exists": ("=", "!="), "version": ("=", "!=", "<", ">")}
+COMPARISONS: dict[str, Callable[[Any, Any], bool]] = {"=": eq, "!=": ne, "<": lt, ">": gt}
 SINGLE = ("get", "put", "delete", "cas")
 
 
@@ -77,11 +79,7 @@ def _holds(slots: tuple[Slot, ...], compare: Compare) -> bool:
         present = ("bool", slot is not None)
     else:
         present = slot[1] if slot else 0
-    if operator == "=":
-        return present == operand
-    if operator == "!=":
-        return present != operand
-    return present < operand if operator == "<" else present > operand
+    return COMPARISONS[operator](present, operand)
 
 
 class KeyValue:
@@ -97,13 +95,10 @@ class KeyValue:
             for key in keys[1:]:
                 above[root_of(above, key)] = root_of(above, keys[0])
         parts: dict[Any, list[Operation]] = {}
-        names: dict[Any, dict[Any, None]] = {}
         for op, keys in keyed:
             if keys:
-                part = root_of(above, keys[0])
-                parts.setdefault(part, []).append(op)
-                names.setdefault(part, {}).update(dict.fromkeys(keys))
-        return [(_named(list(names[part])), ops) for part, ops in parts.items()]
+                parts.setdefault(root_of(above, keys[0]), []).append(op)
+        return [(_named(list(_slots(ops))), ops) for ops in parts.values()]
 
     def compile(self, operations: Sequence[Operation]) -> Compiled:
         slots = _slots(operations)

@@ -80,11 +80,11 @@ class Verdict:
                 {
                     "kind": anomaly.kind,
                     "text": anomaly.text,
-                    "operations": [_plain(op) for op in anomaly.operations],
+                    "operations": list(map(_plain, anomaly.operations)),
                 }
                 for anomaly in self.anomalies
             ],
-            "counterexample": example and [_plain(o) for o in example.operations],
+            "counterexample": example and list(map(_plain, example.operations)),
             "notes": self.notes,
         }
 
@@ -96,8 +96,7 @@ class Verdict:
         """
         lines = [f"{self.verdict}: {self.model}, {self.operations} operations, {self.steps} steps"]
         lines += [f"  note: {note}" for note in self.notes]
-        for anomaly in self.anomalies[:ANOMALIES_SHOWN_MAX]:
-            lines.append(f"  {anomaly.kind}: {anomaly.text}")
+        lines += [f"  {one.kind}: {one.text}" for one in self.anomalies[:ANOMALIES_SHOWN_MAX]]
         more = len(self.anomalies) - ANOMALIES_SHOWN_MAX
         if more > 0:
             lines.append(f"  and {more} more")

@@ -197,12 +197,9 @@ class TwoPhaseSet(Elements):
         raise Malformed("an element of a two_phase_set must be marked as added or removed")
 
     def value(self) -> list[Any]:
-        elements = self.elements
-        return [
-            shown(marked[1:], self.kind)
-            for marked in sorted(elements)
-            if marked[:1] == _ALIVE and _gone(marked[1:]) not in elements
-        ]
+        return self.value_among(
+            marked[1:] for marked in sorted(self.elements) if marked[:1] == _ALIVE
+        )
 
     def value_among(self, elements: Iterable[bytes]) -> list[Any]:
         return [

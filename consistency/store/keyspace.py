@@ -140,8 +140,11 @@ class Keyspace:
 
         `first` defaults to the owner that made this host's last update of the key.
         """
-        plane = self.plane
-        return plane.nearest(self.homes(key), first or plane.forwarded.last(self.name, key).owner)
+        return self.nearest_owners(key, first or self.plane.forwarded.last(self.name, key).owner)
+
+    def nearest_owners(self, key: str, first: str = "") -> list[str]:
+        """Like `reachable_owners`, but without preferring the one that took the last write."""
+        return self.plane.nearest(self.homes(key), first)
 
     async def wait_for_owner(self, key: str, until: float) -> None:
         """If no owner of the key is reachable, let a host that is starting connect first."""

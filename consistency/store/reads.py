@@ -186,7 +186,7 @@ class Reads:
             read = partial(self._there, key, level, past, share_s, until)
             retry_until = until if core.view(key).version is None else 0
             return await wait_for_answer(
-                plane, lambda: plane.nearest(core.homes(key)), read, retry_until
+                plane, partial(core.nearest_owners, key), read, retry_until
             )
         except Unavailable as error:
             view = core.view(key)
@@ -225,7 +225,7 @@ class Reads:
                     here = stale
             read = partial(self._there, key, level, past, max(MAX_WAIT_S * 4, left_s / 4), until)
             try:
-                return await first_answer(plane, plane.nearest(core.homes(key), first), read)
+                return await first_answer(plane, core.nearest_owners(key, first), read)
             except Unavailable as error:
                 last = error
                 if not home and isinstance(error, StaleReplica):

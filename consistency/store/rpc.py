@@ -335,7 +335,7 @@ class StoreRpc:
         plane.replica.retain(core.name, key, until)
         asked = {plane.host_id} if core.is_home(key) else set[str]()
         last: QuorateError | None = None
-        while peers := [peer for peer in plane.nearest(core.homes(key)) if peer not in asked]:
+        while peers := [peer for peer in core.nearest_owners(key) if peer not in asked]:
             wait_s = min(plane.left(until), GATHER_ATTEMPT_S)
             if not wait_s:
                 break
@@ -373,7 +373,7 @@ class StoreRpc:
         own = core.after_own_update(key, NO_PAST).vector
         answers = await plane.gather(
             self.ask(peer, VERSION, [core.name, key], VERSION_TIMEOUT_S)
-            for peer in plane.nearest(core.homes(key))
+            for peer in core.nearest_owners(key)
         )
         found = [KeyVersion(*map(vector_from, answer[:2])) for answer in answers]
         return [*found, here] if own or (here.context and not found) else found

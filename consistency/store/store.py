@@ -490,7 +490,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             None if view.value is None else codec.show_value(view.value, self._what, key),
             view.version,
             view.type,
-            str(self._wanted_read(key, options).level),
+            str(wanted_read(self._core, self._defaults, key, options, crdt=False).level),
             seen.degraded,
             tuple(codec.show_value(value, self._what, key) for value in view.siblings),
             seen.host,
@@ -739,9 +739,6 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                     raise
             options = {**options, "timeout": self._plane.left(asked.until)}
 
-    def _wanted_read(self, key: str, options: Any, *, crdt: bool = False) -> Any:
-        return wanted_read(self._core, self._defaults, key, options, crdt=crdt)
-
     async def _read(
         self,
         key: str,
@@ -752,7 +749,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         needs_version: bool = False,
     ) -> ReadResult:
         check_key(key)
-        asked = self._wanted_read(key, options, crdt=crdt)
+        asked = wanted_read(self._core, self._defaults, key, options, crdt=crdt)
         await self._ready(options)
         reads = self._reads if among is None else self._reads.asked_for(among)
         try:

@@ -390,9 +390,9 @@ class Writes:
                 return receipt
             if self._plane.lacks_keys():  # it may have lost the request ID, or a set's elements
                 raise self._plane.refill_error()
-        reached = core.is_home(key) or bool(self._plane.nearest(core.homes(key)))
+        reached = core.is_home(key) or bool(core.nearest_owners(key))
         await self.caught_up(key, wanted.after, wanted.until)
-        if not reached and self._plane.nearest(core.homes(key)):
+        if not reached and core.nearest_owners(key):
             # A host that has just started connects to the owners during that wait.
             receipt = await self._forward.write(core, key, call, wanted)
             if receipt is not None:
