@@ -120,7 +120,7 @@ def dependencies(depends_on: Sequence[Any]) -> tuple[DependencyKey, ...]:
     """Parse `depends_on`, whose items are `"key"`, `("namespace", "key")` or `(store, "key")`."""
     if isinstance(depends_on, str | bytes) or len(depends_on) > DEPENDENCIES_MAX:
         raise UsageError(f"depends_on is a list of at most {DEPENDENCIES_MAX} keys")
-    return tuple(_wanted(one) for one in depends_on)
+    return tuple(map(_wanted, depends_on))
 
 
 def _wanted(one: Any) -> DependencyKey:

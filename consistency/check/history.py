@@ -15,6 +15,7 @@ from typing import Any, Literal
 
 from quorate.consistency.check.values import Actor, Versions, named_versions, show
 from quorate.core.errors import QuorateError, UsageError
+from quorate.core.structures.dicts import without_empty
 from quorate.core.structures.shapes import is_dict, is_list_or_tuple
 
 Type = Literal["invoke", "ok", "fail", "unknown"]
@@ -242,7 +243,7 @@ def merge(*recordings: Iterable[Event]) -> list[Event]:
         while queues:
             fronts = [queue for queue in queues.values() if queue[0].type == "invoke"]
             merged += [queue.pop(0) for queue in fronts or queues.values()]
-            queues = {process: queue for process, queue in queues.items() if queue}
+            queues = without_empty(queues)
     return merged
 
 

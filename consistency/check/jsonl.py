@@ -12,7 +12,7 @@ from typing import Any, Literal, NoReturn
 
 from quorate.consistency.check.history import Event, History, MalformedHistory, pair
 from quorate.consistency.check.values import Actor, is_a, named_versions
-from quorate.core.structures.shapes import as_list, is_dict
+from quorate.core.structures.shapes import as_list, is_dict, is_int
 
 LINE_BYTES_MAX = 16 * 1024 * 1024
 TYPES: dict[str, Literal["invoke", "ok", "fail", "unknown"]] = {
@@ -170,7 +170,7 @@ def _witness(value: Any, number: int) -> tuple[int, ...] | None:
     if value is None:
         return None
     parts = as_list(value)
-    if len(parts) not in (2, 3) or not all(is_a(part, int) and part >= 0 for part in parts):
+    if len(parts) not in (2, 3) or not all(map(is_int, parts)):
         _wrong(number, "witness", "[term, index] or [term, index, place]", value)
     return tuple(parts)
 
@@ -188,7 +188,7 @@ def _versions(body: dict[str, Any], name: str, number: int) -> dict[Actor, int] 
     value = body.get(name)
     if value is None:
         return None
-    if not is_dict(value) or not all(is_a(seq, int) and seq >= 0 for seq in value.values()):
+    if not is_dict(value) or not all(map(is_int, value.values())):
         _wrong(number, name, "an object of actor: seq", value)
     return {_actor(actor): seq for actor, seq in value.items()}
 

@@ -57,7 +57,7 @@ class OrMap(Crdt):
         return {key: child.value() for key, child in pairs if child is not None}
 
     def is_empty(self) -> bool:
-        return not any(self.shown(key) for key in self.children)
+        return not any(map(self.shown, self.children))
 
     def is_bare(self) -> bool:
         return not self.children

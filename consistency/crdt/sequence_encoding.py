@@ -23,6 +23,7 @@ from quorate.consistency.crdt.limits import PATH_LEVELS_MAX, PATH_LEVELS_TOTAL_M
 from quorate.consistency.crdt.positions import LEVEL, SPACE, Place
 from quorate.consistency.crdt.values import listed, named, natural, value_bytes, whole
 from quorate.consistency.versions.context import GREATEST_ACTOR, CausalContext
+from quorate.core.structures.shapes import is_int
 from quorate.core.values.codec import Malformed
 
 Item = tuple[Place, int, bytes]
@@ -129,7 +130,7 @@ def read_items(
 def _other_actors(wire: Any, actors: list[int]) -> list[int]:
     others = listed(wire, "the other actors of a sequence")
     for at, actor in enumerate(others):
-        if type(actor) is not int or not 0 < actor <= GREATEST_ACTOR:
+        if not is_int(actor, 1, GREATEST_ACTOR):
             raise Malformed("an actor must be an int of 1 .. 2**53")
         if at and actor <= others[at - 1]:
             raise Malformed("the other actors of a sequence must be ascending")

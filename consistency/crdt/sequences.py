@@ -25,6 +25,7 @@ from quorate.consistency.crdt.sequence_encoding import Item, read_items, rename_
 from quorate.consistency.crdt.values import element_bytes, shown
 from quorate.consistency.versions.context import CausalContext
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.structures.shapes import is_int
 
 _FEW = 64
 
@@ -126,7 +127,7 @@ class Sequence(DotStore[Item]):
         elif op == "delete":
             at = _index(args[0], size)
             count = args[1] if len(args) > 1 else 1
-            if type(count) is not int or not 1 <= count <= size - at:
+            if not is_int(count, 1, size - at):
                 raise UsageError(f"sequence.delete: there are {size - at} items from {at} on")
             for place in self.order[at : at + count]:
                 for dot in self.cells[place]:
@@ -199,7 +200,7 @@ class Sequence(DotStore[Item]):
 
 
 def _index(index: object, size: int) -> int:
-    if type(index) is not int or not 0 <= index < size:
+    if not is_int(index, 0, size - 1):
         reason = f"the range is 0 to {size - 1}" if size else "the sequence is empty"
         raise UsageError(f"sequence: invalid index {index!r:.60}; {reason}")
     return index

@@ -33,6 +33,7 @@ from quorate.core.group.fingerprints import read_listing
 from quorate.core.group.watch import as_type
 from quorate.core.machine.request_ids import DIGEST_BYTES, is_repeat
 from quorate.core.structures.dicts import totals
+from quorate.core.structures.shapes import is_int
 from quorate.core.system.clock import countdown
 from quorate.core.telemetry import tracing
 from quorate.core.values import codec
@@ -255,7 +256,7 @@ class EventLog:
             if name != "session" and value not in _NO_EFFECT.get(name, ()):
                 raise UsageError(f"a strong append has no option {name}={value!r:.60}")
         is_whole = isinstance(expected, Mapping)
-        if not is_whole and expected is not None and (type(expected) is not int or expected < 0):
+        if not is_whole and expected is not None and not is_int(expected):
             raise UsageError(f"expected_version is an int of 0 or more, not {expected!r}")
         session = check_session(options.get("session"), f"log {self.name!r}")
         first = None

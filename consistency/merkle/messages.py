@@ -35,6 +35,7 @@ from typing import Any, cast
 
 from quorate.consistency.merkle.ports import Message, Place
 from quorate.consistency.merkle.tree import PAGES, unpack
+from quorate.core.structures.shapes import are_all, is_int
 from quorate.core.values import codec
 from quorate.core.values.codec import Malformed
 
@@ -98,7 +99,7 @@ def _field(
 
 
 def _are_numbers(rows: Iterable[Any], least: int = 0) -> bool:
-    return all(type(row) is int and row >= least for row in rows)
+    return all(is_int(row, least) for row in rows)
 
 
 def number_of(source: Message, name: str, top: int = 1 << 53) -> int:
@@ -158,14 +159,14 @@ def actors_of(source: Message, name: str) -> tuple[int, ...]:
 
 def strings_of(source: Message, name: str) -> list[str]:
     what = "a list of strings"
-    return _field(source, name, list, what, lambda rows: all(type(row) is str for row in rows))
+    return _field(source, name, list, what, lambda rows: are_all(str, rows))
 
 
 def map_of(source: Message, name: str, kind: type, most: int = STORES_MAX_STORES) -> dict[str, Any]:
     """A map from store names to `kind`."""
     what = f"a map of up to {most} stores"
     rows: dict[Any, Any] = _field(source, name, dict, what, lambda rows: len(rows) <= most)
-    if not all(isinstance(store, str) and type(row) is kind for store, row in rows.items()):
+    if not are_all(str, rows) or not are_all(kind, rows.values()):
         raise Malformed(f"an exchange message's {name!r} does not have one value for each store")
     return rows
 

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from quorate.core.structures.shapes import as_list, is_dict, is_list
+from quorate.core.structures.shapes import are_all, as_list, is_dict, is_int, is_list
 from quorate.core.values import codec
 from quorate.core.values.codec import Malformed
 
@@ -72,8 +72,8 @@ def decode_record(body: bytes) -> Batch | States | Advance:
     match parts:
         case [0, entries] if is_list(entries):
             return States(entries)
-        case [-1, vector] if is_dict(vector) and all(
-            type(actor) is type(seq) is int and seq >= 0 for actor, seq in vector.items()
+        case [-1, vector] if (
+            is_dict(vector) and are_all(int, vector) and all(map(is_int, vector.values()))
         ):
             return Advance(vector)
         case _:

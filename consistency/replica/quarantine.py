@@ -19,6 +19,7 @@ from quorate.consistency.replica import batches
 from quorate.consistency.replica.key_states import META, KeyStates
 from quorate.consistency.replica.states import KeyState, state_of
 from quorate.core.errors import Unreadable, UsageError
+from quorate.core.structures.dicts import without_empty
 from quorate.core.values import codec
 
 PREFIX: Final = b"aside/"
@@ -99,7 +100,7 @@ class Quarantine:
             self._key_states.store(name).settle([key])
             self._key_states.disk.delete(META, row_key)
             del self.rows[name, key][row_key]
-        self.rows = {place: rows for place, rows in self.rows.items() if rows}
+        self.rows = without_empty(self.rows)
         for name, key in self.rows:
             self._on_problem(f"store {name!r}, key {key!r}: {KEPT}")
 

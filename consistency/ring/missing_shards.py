@@ -19,6 +19,8 @@ from typing import Any
 from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.ring.context import PeerBackoff, RingContext
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Shard
+from quorate.core.structures.dicts import without_empty
+from quorate.core.structures.shapes import is_int
 from quorate.core.values.codec import Malformed
 
 NOBODY: frozenset[str] = frozenset()
@@ -43,7 +45,7 @@ def from_plain(plain: Any) -> ByMember:
         raise Malformed("expected a map from host to [replicas, partition] pairs") from error
     for member, some in found.items():
         if type(member) is not str or not all(
-            type(n) is type(p) is int and n > 0 and 0 <= p < PARTITIONS for n, p in some
+            is_int(n, 1) and is_int(p, 0, PARTITIONS - 1) for n, p in some
         ):
             raise Malformed(f"invalid shards for host {member!r:.60}")
     return found
@@ -146,7 +148,7 @@ class AbsentMembers:
                 member: frozenset(shard for shard in shards if keeps(member, shard))
                 for member, shards in records.items()
             }
-            return {member: shards for member, shards in left.items() if shards}
+            return without_empty(left)
 
         if (shards := kept(self._shards)) != self._shards:
             orphans = {member: theirs - recovered for member, theirs in self.orphans.items()}

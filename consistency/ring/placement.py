@@ -17,7 +17,7 @@ from zlib import crc32
 
 from quorate.consistency.merkle.tree import PAGES
 from quorate.core.errors import UsageError
-from quorate.core.structures.shapes import is_dict, is_list_or_tuple
+from quorate.core.structures.shapes import is_dict, is_int, is_list_or_tuple
 
 PARTITIONS = PAGES
 TOGETHER = "quorate."
@@ -94,7 +94,7 @@ class Ring(NamedTuple):
         if set(plain) != {"epoch", "hosts", "before"}:
             raise UsageError("a ring has exactly the fields epoch, hosts and before")
         epoch = plain["epoch"]
-        if type(epoch) is not int or not 0 <= epoch <= EPOCH_MAX_RINGS:
+        if not is_int(epoch, 0, EPOCH_MAX_RINGS):
             raise UsageError("a ring's epoch is an integer from 0 to 2**53")
         before = plain["before"]
         return cls(

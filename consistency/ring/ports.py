@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, Protocol
 from quorate.consistency.merkle.ports import Replica
 from quorate.consistency.ring.placement import Ring
 from quorate.core.errors import UsageError
-from quorate.core.structures.shapes import is_dict
+from quorate.core.structures.shapes import is_dict, is_int
 
 EMPTY = "empty"
 COPY = "copy"
@@ -99,7 +99,7 @@ class HostReport(NamedTuple):
         if not is_dict(plain):
             raise UsageError("a host's report must be a map")
         epoch, ready, leaving = map(plain.get, cls._fields)
-        if type(epoch) is not int or epoch < 0 or type(ready) is not bool:
+        if not is_int(epoch) or type(ready) is not bool:
             raise UsageError("a host's report needs an epoch and whether it is ready")
         if type(leaving) is not bool:
             raise UsageError("a host's report must state whether the host is leaving")

@@ -16,6 +16,7 @@ from quorate.consistency.ring.ports import HostReport
 from quorate.consistency.ring.repair_schedule import RepairSchedule
 from quorate.consistency.ring.shard_acquisition import ShardAcquisition
 from quorate.consistency.ring.shard_release import ShardRelease
+from quorate.core.structures.dicts import without_empty
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.values.codec import Malformed
 
@@ -143,8 +144,7 @@ class Rebalancer:
     def rescan_fields(self) -> dict[str, Any]:
         """Return what a new owner must learn along with this host's `rescanned` message."""
         orphans = missing_shards.to_plain(self.acquisition.absent.orphans)
-        fields = {"orphans": orphans, "refill": self._context.data.refill}
-        return {name: value for name, value in fields.items() if value}
+        return without_empty({"orphans": orphans, "refill": self._context.data.refill})
 
     def report(self) -> HostReport:
         """Return the status to send to the coordinator every second and after `hooks.on_ready`."""
@@ -186,7 +186,7 @@ class Rebalancer:
             return
         if not self.release.gives:
             self._make_updates(False)  # otherwise some update would always be in flight
-        if any(self._context.data.unpushed(host) for host in ring.hosts):
+        if any(map(self._context.data.unpushed, ring.hosts)):
             return
         self._context.data.settle()
         if self.release.handed_over():

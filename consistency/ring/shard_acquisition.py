@@ -210,7 +210,7 @@ class ShardAcquisition:
             self._ask_again()
         self.absent.work(placement)
         if self._pending:
-            self._sync()
+            self._sync(placement)
         if self._finished():
             self._finish()
         if context.data.refill and self.done:  # so the records of absent members are on disk
@@ -227,7 +227,7 @@ class ShardAcquisition:
     def _everyone_spoke(self) -> bool:
         if self._context.data.refill:
             return self._members.isdisjoint(self._context.up)
-        return all(self._context.is_gone(member) for member in self._members)
+        return all(map(self._context.is_gone, self._members))
 
     def _sources(self) -> ByMember:
         """Return the former owners of the pending shards, each with the shards that it had."""
@@ -240,20 +240,17 @@ class ShardAcquisition:
         found.pop(self._context.host_id, None)
         return {peer: frozenset(shards) for peer, shards in found.items()}
 
-    def _sync(self) -> None:
+    def _sync(self, placement: Placement) -> None:
         counts = self._everyone_spoke()
         had = self._compared if counts else self._helped
         busy = had | self._running
         waiting = [p for p in self._sources() if p not in busy and self._backoff.allows(p)]
         self._context.rng.shuffle(waiting)
         for peer in waiting[: max(0, self._context.config.syncs_max - len(self._running))]:
-            self._sync_with(peer, counts)
+            self._sync_with(peer, placement, counts)
 
-    def _sync_with(self, peer: str, counts: bool) -> None:
-        placement = self._context.placement
+    def _sync_with(self, peer: str, placement: Placement, counts: bool) -> None:
         epoch = self._epoch
-        if placement is None:
-            return
         pending = self._pending
 
         def parts(replicas: int) -> frozenset[int]:

@@ -25,7 +25,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.submitter import Applied
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.results import is_failed
-from quorate.core.structures.shapes import as_dict, is_list
+from quorate.core.structures.shapes import as_dict, is_int, is_list
 
 NAMESPACE = "quorate"
 KEY_PREFIX = "store/"
@@ -192,6 +192,6 @@ def _definition(name: str, value: Any) -> StoreDef | None:
     record = as_dict(value)
     resolver = record.get("resolver")
     replicas = record.get("replicas")
-    if resolver not in RESOLVERS or type(replicas) is not int or replicas < 1:
+    if resolver not in RESOLVERS or not is_int(replicas, 1):
         return None
     return StoreDef(name, resolver, None, replicas)

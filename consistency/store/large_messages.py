@@ -12,6 +12,7 @@ from typing import Any, Final, cast
 
 from quorate.consistency.store.context import StoreContext
 from quorate.core.errors import NotCommitted, UsageError
+from quorate.core.structures.shapes import are_all, is_int
 from quorate.core.values import codec
 
 REST: Final = "store.rest"
@@ -51,7 +52,7 @@ class LargeMessages:
         """Return the chunk that a peer requests with `[id, offset]`."""
         number, at = args
         data = self._kept.get(number)
-        if data is None or type(at) is not int or not 0 <= at < len(data):
+        if data is None or not is_int(at, 0, len(data) - 1):
             raise NotCommitted("the requested chunk of a large message has expired")
         if at + PART_BYTES >= len(data):
             self.drop(number)
@@ -60,7 +61,7 @@ class LargeMessages:
     async def fetch(self, peer: str, reference: list[Any], until: float) -> Any:
         """Fetch and decode the value that `peer` keeps under `reference`. Raises `Unavailable`."""
         number, size = reference
-        if type(number) is not int or type(size) is not int:
+        if not are_all(int, reference):
             raise UsageError("a reference to a large message must be two integers")
         found = bytearray()
         while len(found) < size:

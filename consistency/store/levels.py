@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final, Literal, NamedTuple
 
 from quorate.core.errors import NoQuorum, UsageError
+from quorate.core.structures.shapes import is_int
 
 PlainLevel = Literal["strong", "session", "eventual"]
 """The update levels of values that are not CRDTs."""
@@ -94,9 +95,7 @@ def bounded(*, ms: float | None = None, versions: int | None = None) -> Bounded:
         raise UsageError("bounded() needs ms=, versions= or both")
     if ms is not None and (not _is_number(ms) or not 0 < ms <= BOUND_MS_MAX):
         raise UsageError(f"bounded(ms=) must be above 0 and at most a day, not {ms!r}")
-    if versions is not None and (
-        type(versions) is not int or not 0 <= versions <= BOUND_VERSIONS_MAX
-    ):
+    if versions is not None and not is_int(versions, 0, BOUND_VERSIONS_MAX):
         raise UsageError(f"bounded(versions=) must be an int of 0 or more, not {versions!r}")
     return Bounded(ms, versions)
 
@@ -158,6 +157,6 @@ def check_flag(name: str, value: object, what: str) -> bool:
 
 def check_count(name: str, value: Any, count_max: int, what: str) -> int:
     """Return `value`, or raise `UsageError` unless it is an int from 1 to `count_max`."""
-    if type(value) is not int or not 1 <= value <= count_max:
+    if not is_int(value, 1, count_max):
         raise UsageError(f"{what}: {name}= must be an int from 1 to {count_max}, not {value!r}")
     return value

@@ -15,6 +15,7 @@ from quorate.consistency.store.tokens import ACTORS_MAX, Past, check_shape
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.coordination.cancel_scope import CancelScope
 from quorate.core.errors import UsageError
+from quorate.core.structures.dicts import without_empty
 
 if TYPE_CHECKING:
     from quorate.consistency.store.keyring import Keyring
@@ -161,7 +162,7 @@ class Session(PublicApi):
 
     def rewind(self, surviving: Mapping[int, int]) -> None:
         """Stop waiting for updates beyond these sequence numbers, which were lost for good."""
-        self._vector = {actor: seq for actor, seq in {**self._vector, **surviving}.items() if seq}
+        self._vector = without_empty({**self._vector, **surviving})
 
     def covered(self, by: object, past: Past) -> None:
         """Remember that the replica `by` has all of `past` on disk."""

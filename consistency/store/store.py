@@ -50,6 +50,7 @@ from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import NoQuorum, NotFound, UsageError, WrongType
 from quorate.core.group.fingerprints import current_attempt, read_listing
+from quorate.core.structures.shapes import is_int
 from quorate.core.system.fence import fenced_by, write_in_flight
 from quorate.core.values import codec, typed
 from quorate.core.values.typed import D, TypeForm, V, W
@@ -294,7 +295,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 have been applied.
         """
         data = codec.encode_value(value)
-        if type(version) is not int or version < 0:
+        if not is_int(version):
             raise UsageError(f"version= must be an int of 0 or more, not {version!r}")
         options: UpdateOptions = {"consistency": "strong", "timeout": timeout, "session": session}
         options |= {"request_id": request_id, "retry": retry}

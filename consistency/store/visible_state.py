@@ -29,6 +29,7 @@ from quorate.consistency.store.receipts import Version
 from quorate.consistency.strong_plane import ABSENT, StrongRecord
 from quorate.consistency.versions.vectors import join_into
 from quorate.core.errors import Siblings, TooManySiblings
+from quorate.core.structures.shapes import are_all
 from quorate.core.values import codec
 
 REGISTER = "register"
@@ -64,8 +65,8 @@ class View(NamedTuple):
         if not (
             (value is None or type(value) is bytes)
             and type(exists) is bool
-            and all(type(one) is bytes for one in siblings)
-            and all(type(number) is int for number in (*saw, stamp, *(version or ())))
+            and are_all(bytes, siblings)
+            and are_all(int, (*saw, stamp, *(version or ())))
         ):
             raise ValueError("not a view")
         return cls(

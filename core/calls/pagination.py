@@ -19,6 +19,7 @@ from collections.abc import (
 from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.structures.shapes import is_int
 
 PAGE_BYTES_MAX = 14 << 20
 """The size limit of a page's rows, and of a complete listing. A message holds 16 MiB."""
@@ -113,7 +114,7 @@ type ReadPage[T] = Callable[[str, int], Awaitable[Page[T]]]
 
 def check_limit(limit: object, rows_max: int) -> None:
     """Raise `UsageError` unless the argument `limit=` is None or in its range."""
-    if limit is not None and (type(limit) is not int or not 0 < limit <= rows_max):
+    if limit is not None and not is_int(limit, 1, rows_max):
         raise UsageError(f"limit must be 1 to {rows_max}, not {limit!r:.60}")
 
 

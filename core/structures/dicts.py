@@ -12,6 +12,11 @@ def drop_oldest(table: dict[Any, Any], entries_max: int) -> None:
         del table[next(iter(table))]
 
 
+def without_empty[K, V](table: Mapping[K, V]) -> dict[K, V]:
+    """Return the entries whose values are not empty or zero."""
+    return {key: value for key, value in table.items() if value}
+
+
 def totals(counts: Mapping[Any, int]) -> dict[str, Any]:
     """Return counters under the names that statistics use, which end in `_total`."""
     return {f"{name}_total": count for name, count in counts.items()}

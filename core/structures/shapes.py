@@ -1,8 +1,23 @@
-"""Tests for the shape of decoded data. Unlike `isinstance`, they give the items the type `Any`."""
+"""Tests for the shape of decoded data and of arguments.
+
+Unlike `isinstance`, the tests for containers give the items the type `Any`.
+"""
 
 from __future__ import annotations
 
-from typing import Any, TypeIs
+from collections.abc import Iterable
+from math import inf
+from typing import Any, TypeGuard, TypeIs
+
+
+def is_int(value: object, least: int = 0, most: float = inf) -> TypeGuard[int]:
+    """Return whether `value` is an int, and not a bool, from `least` to `most`."""
+    return type(value) is int and least <= value <= most
+
+
+def are_all(kind: type, values: Iterable[object]) -> bool:
+    """Return whether every value has exactly that type."""
+    return set(map(type, values)) <= {kind}
 
 
 def is_list(value: object) -> TypeIs[list[Any]]:

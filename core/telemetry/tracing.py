@@ -14,6 +14,7 @@ from sys import modules
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.structures.dicts import without_empty
 from quorate.core.structures.shapes import as_dict
 from quorate.core.telemetry.traceparent import Parent, read_parent, read_state
 from quorate.core.values import codec
@@ -137,8 +138,7 @@ def capture() -> Carried:
 
 
 def _made(id_: str, parent: str, state: str, values: dict[str, bytes]) -> Carried:
-    parts = {"c": id_, "t": parent, "s": state, "v": values}
-    return {key: part for key, part in parts.items() if part} or None
+    return without_empty({"c": id_, "t": parent, "s": state, "v": values}) or None
 
 
 def _values() -> dict[str, bytes]:
@@ -257,8 +257,7 @@ def trace_headers() -> dict[str, str]:
         UsageError: `correlation_id` is not a printable string of up to 128 bytes.
     """
     parent, state = trace()
-    found = {"traceparent": parent, "tracestate": state, ID_HEADER: checked_id()}
-    return {name: text for name, text in found.items() if text}
+    return without_empty({"traceparent": parent, "tracestate": state, ID_HEADER: checked_id()})
 
 
 def from_headers(headers: Mapping[str, str]) -> Carried:
