@@ -6,6 +6,7 @@ import heapq
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from quorate.consistency.events.event import STRONG, Event, Keys, Version, from_row
@@ -56,22 +57,22 @@ class RecentIds:
         return True
 
 
+@dataclass(eq=False, repr=False)
 class EventIdIndex:
     """The index of event IDs of one log.
 
     A grow-only set lists the positions of all copies outside the strong strand. A register names
     one of them, and is the only entry of an event that an early release stored."""
 
-    def __init__(self, storage: LogStorage, keys: Keys, strong: StrongStrand) -> None:
-        self._storage = storage
-        self._keys = keys
-        self._strong = strong
+    storage: LogStorage
+    keys: Keys
+    strong: StrongStrand
 
     async def find(self, event_id: str, session: Any, timeout: float | None) -> Event | None:
         """Return the earliest copy that this host can find, or None.
 
         Unreachable owners are not an error: readers skip a second copy."""
-        found = [self._strong.find(event_id)]
+        found = [self.strong.find(event_id)]
         with suppress(Unavailable):
             for position in await self._positions(event_id, session, timeout):
                 found += [await self._copy_at(position, event_id, session, timeout)]
@@ -84,7 +85,7 @@ class EventIdIndex:
         event_id = event.event_id
         if event_id is None or (event.strand == STRONG and passed.keys() <= {STRONG}):
             return True
-        strong = None if event.strand == STRONG else self._strong.find(event_id)
+        strong = None if event.strand == STRONG else self.strong.find(event_id)
         if strong and strong.number <= passed.get(STRONG, 0):
             return False
         positions = await self._positions(event_id, session, timeout)
@@ -100,13 +101,13 @@ class EventIdIndex:
         self, event_id: str, session: Any, timeout: float | None
     ) -> list[Position]:
         found: set[Position] = set()
-        for row in await self._storage.siblings(self._keys.event_id(event_id), session, timeout):
+        for row in await self.storage.siblings(self.keys.event_id(event_id), session, timeout):
             match row:
                 case [str(strand), int(number)]:
                     found.add((strand, number))
                 case _:
                     pass
-        for text in await self._storage.elements(self._keys.copies(event_id), session, timeout):
+        for text in await self.storage.elements(self.keys.copies(event_id), session, timeout):
             strand, _, digits = text.rpartition("/")
             found.add((strand, int(digits)))
         return sorted(found)
@@ -116,8 +117,8 @@ class EventIdIndex:
     ) -> Event | None:
         """An append that failed leaves an index entry whose position another event takes."""
         level = "local" if session is None else "session"
-        row = await self._storage.fetch(self._keys.event(*position), level, session, timeout)
-        event = from_row(self._keys.log, *position, row)
+        row = await self.storage.fetch(self.keys.event(*position), level, session, timeout)
+        event = from_row(self.keys.log, *position, row)
         return event if event and event.event_id == event_id else None
 
 

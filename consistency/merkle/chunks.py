@@ -7,6 +7,7 @@ one new element of a large set costs only that element.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Any
 
 from quorate.consistency.merkle import messages
@@ -16,22 +17,22 @@ from quorate.core.values import codec
 from quorate.core.values.codec import Malformed
 
 
+@dataclass
 class FetchStep:
     """Fetches the unknown parts of a large state. The steps in `rest` follow the last part."""
 
     what = "part"
 
-    def __init__(self, store: str, key: str, rest: list[Step]) -> None:
-        self._store = store
-        self._key = key
-        self._rest = rest
-        self._after = START
-        self._seen: bytes | None = None
+    store: str
+    key: str
+    rest: list[Step]
+    _after: Place = START
+    _seen: bytes | None = None
 
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
         if self._after == START:
-            self._seen = seen_here(whole, self._store, self._key)
-        body = {"store": self._store, "key": self._key, "seen": self._seen, "after": self._after}
+            self._seen = seen_here(whole, self.store, self.key)
+        body = {"store": self.store, "key": self.key, "seen": self._seen, "after": self._after}
         return body, None
 
     def on_answer(self, whole: Round, answer: Message, then: Next, stop: Stop) -> None:
@@ -39,9 +40,9 @@ class FetchStep:
         after = messages.place_of(answer, "next")
         if after is not None and after <= self._after:
             raise Malformed("an exchange response makes no progress")
-        entries = [] if state is None else [[self._store, self._key, state]]
+        entries = [] if state is None else [[self.store, self.key, state]]
         if after is None:
-            absorb(whole, self._store, entries, self._rest, then, stop)
+            absorb(whole, self.store, entries, self.rest, then, stop)
             return
         self._after = after
         if entries:
@@ -51,46 +52,49 @@ class FetchStep:
             then([self])
 
 
+@dataclass
 class ContextStep:
     """Fetches the peer's context of a large state, so that only the rest is sent."""
 
     what = "seen"
 
-    def __init__(self, store: str, key: str, beside: Step | None) -> None:
-        self._store = store
-        self._key = key
-        self._beside = beside
+    store: str
+    key: str
+    beside: Step | None
 
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
-        return {"store": self._store, "key": self._key}, self._beside
+        return {"store": self.store, "key": self.key}, self.beside
 
     def on_answer(self, whole: Round, answer: Message, then: Next, stop: Stop) -> None:
-        then([UploadStep(self._store, self._key, messages.plain_of(answer, "seen"), None)])
+        then([UploadStep(self.store, self.key, messages.plain_of(answer, "seen"), None)])
 
 
+@dataclass
 class UploadStep:
     """Sends the parts of a large state that the peer has not seen."""
 
     what = "push"
 
-    def __init__(self, store: str, key: str, seen: Any | None, beside: Step | None) -> None:
-        self._store, self._key, self._seen, self._beside = store, key, seen, beside
-        self._after: Place | None = START
+    store: str
+    key: str
+    seen: Any | None
+    beside: Step | None
+    _after: Place | None = START
 
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
-        beside, self._beside = self._beside, None
+        beside, self.beside = self.beside, None
         found = self._after and whole.data.part(
-            self._store, self._key, whole.part_bytes, self._after, self._seen
+            self.store, self.key, whole.part_bytes, self._after, self.seen
         )
         if found is None:
             return None, beside
         state, self._after = found
-        body = {"store": self._store, "states": [[self._key, codec.dumps(state)]]}
+        body = {"store": self.store, "states": [[self.key, codec.dumps(state)]]}
         return {**body, "gone": [], "cut": {}, "more": self._after is not None}, beside
 
     def on_answer(self, whole: Round, answer: Message, then: Next, stop: Stop) -> None:
         last = self._after is None
-        pushed(whole, self._store, int(last), answer, [] if last else [self], then, stop)
+        pushed(whole, self.store, int(last), answer, [] if last else [self], then, stop)
 
 
 def seen_here(whole: Round, store: str, key: str) -> bytes | None:
@@ -127,21 +131,21 @@ def pushed(
     whole.data.absorb([[store, key, ["gone", cut]] for key in dead], buried)
 
 
+@dataclass
 class CollectedStep:
     """Tells the peer that these keys were deleted and collected here."""
 
     what = "push"
 
-    def __init__(self, store: str, keys: list[str], cut: Any) -> None:
-        self._store = store
-        self._keys = keys
-        self._cut = cut
+    store: str
+    keys: list[str]
+    cut: Any
 
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
-        return {"store": self._store, "states": [], "gone": self._keys, "cut": self._cut}, None
+        return {"store": self.store, "states": [], "gone": self.keys, "cut": self.cut}, None
 
     def on_answer(self, whole: Round, answer: Message, then: Next, stop: Stop) -> None:
-        pushed(whole, self._store, 0, answer, [], then, stop)
+        pushed(whole, self.store, 0, answer, [], then, stop)
 
 
 def absorb(

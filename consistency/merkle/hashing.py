@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 
 from quorate.consistency.merkle.ports import Replica
 from quorate.core.system.clock import Scheduler
@@ -19,13 +20,13 @@ SETTLING_MAX_TURNS = 2000
 Done = Callable[[dict[int, int]], None]
 
 
+@dataclass(eq=False, repr=False)
 class TreeHasher:
     """Hashes the trees of `data` in slices, for as long as `is_running()`."""
 
-    def __init__(self, data: Replica, scheduler: Scheduler, is_running: Callable[[], bool]) -> None:
-        self._data = data
-        self._scheduler = scheduler
-        self._is_running = is_running
+    data: Replica
+    scheduler: Scheduler
+    is_running: Callable[[], bool]
 
     def then(self, stores: Iterable[str], done: Done) -> None:
         """Hash the changed pages of `stores`, then call `done`: at once if there are few.
@@ -35,19 +36,19 @@ class TreeHasher:
         self._slice(deque(stores), done, 0, {})
 
     def _slice(self, left: deque[str], done: Done, turns: int, applied: dict[int, int]) -> None:
-        if not self._is_running():
+        if not self.is_running():
             return
         if not (resume := turns >= FOLLOWING_MAX_TURNS):
-            applied = dict(self._data.applied)
+            applied = dict(self.data.applied)
         keys_max = SETTLED_MAX_KEYS if turns < SETTLING_MAX_TURNS else None
-        is_settled = self._data.settle(keys_max, resume=resume)
-        known = self._data.stores()
+        is_settled = self.data.settle(keys_max, resume=resume)
+        known = self.data.stores()
         pages = 0
         while is_settled and left and pages < HASHED_MAX_PAGES:
             store = left.popleft()
             if store in known:
-                pages += self._data.tree(store).rehash()
+                pages += self.data.tree(store).rehash()
         if left or not is_settled:
-            self._scheduler.call_soon(lambda: self._slice(left, done, turns + 1, applied))
+            self.scheduler.call_soon(lambda: self._slice(left, done, turns + 1, applied))
         else:
             done(applied)

@@ -263,8 +263,7 @@ class Writer:
         state.took(stamp, deps)
         group = self.log.group
         self.merger.changed(held, key, state, group)
-        before = self._earlier(store, key, kind)
-        if before is not None:
+        if before := self._earlier(store, key, kind):
             delta = _both(before[batches.FIRST], delta)
             deps = joined(before[batches.DEPS] or {}, deps or {}) or None
         row = [store, key, kind, seq, stamp, delta, None, deps, None]
@@ -296,9 +295,8 @@ class Writer:
             state = self.merger.new_crdt(delta.kind)
         if isinstance(state, RegisterState) or state.kind != delta.kind:
             raise _wrong_type(store, key, state, delta.kind)
-        before = self._earlier(store, key, delta.kind)
         sent: Delta = delta
-        if before is not None:
+        if before := self._earlier(store, key, delta.kind):
             sent = _both(before[batches.FIRST], delta)
             deps = joined(before[batches.DEPS] or {}, deps or {}) or None
         state.writable().merge(delta)

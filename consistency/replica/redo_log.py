@@ -203,6 +203,13 @@ class RedoLog:
         self._committing_meta, self._meta = self._meta, {}
         self.group += 1
 
+    def _finish_group(self) -> None:
+        """Report that the closed group is on disk."""
+        self._committing = []
+        self._committing_meta = {}
+        self.synced = self.group - 1
+        self.on_synced(self.synced)
+
     def _put(self) -> None:
         """Write and commit the group. This is retried if the disk is full."""
         self._retry = NO_TIMER
@@ -229,13 +236,10 @@ class RedoLog:
         self._note_full(full=False)
         self._counts["groups"] += 1
         self._counts["trimmed"] += len(self._dropping)
-        self._committing = []
-        self._committing_meta = {}
         if self._is_commit_late():
             self._stalled_at = self.now()
         self._busy = False
-        self.synced = self.group - 1
-        self.on_synced(self.synced)
+        self._finish_group()
         if self._is_due or self.deferral is None:
             self.plan()
 
@@ -263,10 +267,7 @@ class RedoLog:
                 raise StorageFailed("the replica's log cannot be written any more")
             self._fill(writer)
             self.engine.commit_blocking()
-            self._committing = []
-            self._committing_meta = {}
-            self.synced = self.group - 1
-            self.on_synced(self.synced)
+            self._finish_group()
 
     def _fill(self, writer: Writer) -> None:
         for position, body in self._committing:
