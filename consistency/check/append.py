@@ -149,7 +149,7 @@ def _own_appends(txn: Txn) -> Iterator[Anomaly]:
 
 
 def _elements(txn: Txn, txns: Sequence[Txn], writers: dict[Name, int]) -> Iterator[Anomaly]:
-    """Check that reads contain no duplicate, phantom or failed appends."""
+    """Check that reads contain no duplicate, phantom or failed appends, and no half transaction."""
     for key, elements, _ in txn.reads:
         if len(set(elements)) != len(elements):
             twice = next(e for e in elements if elements.count(e) > 1)
@@ -159,24 +159,14 @@ def _elements(txn: Txn, txns: Sequence[Txn], writers: dict[Name, int]) -> Iterat
             if (key, element) not in writers:
                 text = f"{txn.op} sees {show(element)} in {key!r}, which nobody appended"
                 yield Anomaly("phantom-element", text, (txn.op,))
-                continue
-            writer = txns[writers[key, element]]
-            if writer.op.outcome == "fail":
-                text = f"{txn.op} sees {show(element)} of {writer.op}, which failed"
-                yield Anomaly("G1a", text, (writer.op, txn.op))
-        yield from _halfway(txn, key, elements, txns, writers)
-
-
-def _halfway(
-    txn: Txn, key: Any, elements: Sequence[Element], txns: Sequence[Txn], writers: dict[Name, int]
-) -> list[Anomaly]:
-    """Check that a read does not see an intermediate state of another transaction."""
-    last = elements[-1] if elements else None
-    writer = txns[writers[key, last]] if (key, last) in writers else txn
-    if writer is txn or writer.appends[key][-1] == last:
-        return []
-    text = f"{txn.op} sees an intermediate state of {key!r} from {writer.op}"
-    return [Anomaly("G1b", text, (writer.op, txn.op))]
+            elif (op := txns[writers[key, element]].op).outcome == "fail":
+                text = f"{txn.op} sees {show(element)} of {op}, which failed"
+                yield Anomaly("G1a", text, (op, txn.op))
+        last = elements[-1] if elements else None
+        writer = txns[writers[key, last]] if (key, last) in writers else txn
+        if writer is not txn and writer.appends[key][-1] != last:
+            text = f"{txn.op} sees an intermediate state of {key!r} from {writer.op}"
+            yield Anomaly("G1b", text, (writer.op, txn.op))
 
 
 # --- the order of each list -----------------------------------------------------------------------

@@ -151,13 +151,17 @@ def _collection(one: KeyHistory, *, remove_wins: bool) -> Iterator[Anomaly]:
     for read in one.finals:
         shown = Counter(map(freeze, elements(read)))
         for element, times in shown.items():
-            mine = adds.get(element, [])
+            if element not in adds:
+                text = f"{read} shows {show(element)}, which nobody added"
+                yield Anomaly("phantom-element", text, (read,))
+                continue
+            mine = adds[element]
             gone = removes.get(element, [])
-            yield from _extra(read, element, times, mine)
+            if times > (1 if mine[0].f == "add" else len(mine)):
+                text = f"{read} shows {show(element)} {times} times"
+                yield Anomaly("duplicate-element", text, (*mine, read))
             done = [op for op in gone if op.outcome == "ok"]
-            if mine and all(
-                any(remove_wins or knows.certainly(op, add) for op in done) for add in mine
-            ):
+            if all(any(remove_wins or knows.certainly(op, add) for op in done) for add in mine):
                 text = (
                     f"{read} shows {show(read.result)}, though {gone[-1]} had observed "
                     f"every add of {show(mine[0].value)}"
@@ -165,22 +169,9 @@ def _collection(one: KeyHistory, *, remove_wins: bool) -> Iterator[Anomaly]:
                 yield Anomaly("resurrected-element", text, (*mine, *gone, read))
         for element, mine in adds.items():
             gone = removes.get(element, [])
-            add = None if element in shown else _survivor(mine, gone, remove_wins=remove_wins)
-            if add is not None:
+            if element not in shown and (add := _survivor(mine, gone, remove_wins=remove_wins)):
                 text = f"{add} was acknowledged, and {read} does not show it"
                 yield Anomaly("lost-update", text, (add, read))
-
-
-def _extra(
-    read: Operation, element: Hashable, times: int, adds: Sequence[Operation]
-) -> list[Anomaly]:
-    if not adds:
-        text = f"{read} shows {show(element)}, which nobody added"
-        return [Anomaly("phantom-element", text, (read,))]
-    if times > (1 if adds[0].f == "add" else len(adds)):
-        text = f"{read} shows {show(element)} {times} times"
-        return [Anomaly("duplicate-element", text, (*adds, read))]
-    return []
 
 
 def _survivor(

@@ -138,46 +138,46 @@ def pair(events: Iterable[Event]) -> History:
     open_: dict[Process, Operation] = {}
     last: Event | None = None
     for position, event in enumerate(events):
-        _check_time(event, last or event, position)
+        try:
+            _check_time(event, last or event)
+            running = open_.pop(event.process, None)
+            if event.type == "invoke":
+                operation = _begin(running, event, len(history.operations), position)
+                open_[event.process] = operation
+                history.operations.append(operation)
+            else:
+                _end(running, event, position)
+        except MalformedHistory as error:
+            where = f"line {event.line}" if event.line else f"event {position + 1}"
+            raise MalformedHistory(f"{where}: {error}") from None
         last = event
-        if event.type == "invoke":
-            if running := open_.get(event.process):
-                raise MalformedHistory(
-                    f"{_where(event, position)}: process {event.process!r} invokes "
-                    f"{event.f!r} while its {running.f!r} of {running.where} is in flight: give "
-                    f"every concurrent caller a process of its own, or record an answer first"
-                )
-            open_[event.process] = operation = _begin(event, len(history.operations), position)
-            history.operations.append(operation)
-        else:
-            _end(open_.pop(event.process, None), event, position)
     if last is not None:
         history.unit = "s" if isinstance(last.time, float) else "ns"
     return history
 
 
-def _where(event: Event, position: int) -> str:
-    return f"line {event.line}" if event.line else f"event {position + 1}"
-
-
-def _check_time(event: Event, last: Event, position: int) -> None:
+def _check_time(event: Event, last: Event) -> None:
     if isinstance(event.time, float) != isinstance(last.time, float):
         raise MalformedHistory(
-            f"{_where(event, position)}: time {event.time} after {last.time}: integers are "
+            f"time {event.time} after {last.time}: integers are "
             f"nanoseconds and floats are seconds; use one of them in the whole history"
         )
     if event.time < last.time:
         raise MalformedHistory(
-            f"{_where(event, position)}: time goes back from {last.time} to {event.time}: record "
+            f"time goes back from {last.time} to {event.time}: record "
             f"with one monotonic clock, or sort the events of several recorders with `merge`"
         )
 
 
-def _begin(event: Event, number: int, position: int) -> Operation:
-    if not event.f:
+def _begin(running: Operation | None, event: Event, number: int, position: int) -> Operation:
+    if running is not None:
         raise MalformedHistory(
-            f"{_where(event, position)}: an invocation needs 'f', the name of the operation"
+            f"process {event.process!r} invokes {event.f!r} while its {running.f!r} of "
+            f"{running.where} is in flight: give every concurrent caller a process of its own, or "
+            "record an answer first"
         )
+    if not event.f:
+        raise MalformedHistory("an invocation needs 'f', the name of the operation")
     return Operation(
         number,
         event.process,
@@ -199,12 +199,12 @@ def _begin(event: Event, number: int, position: int) -> Operation:
 def _end(operation: Operation | None, event: Event, position: int) -> None:
     if operation is None:
         raise MalformedHistory(
-            f"{_where(event, position)}: {event.type!r} of process {event.process!r}, which has "
+            f"{event.type!r} of process {event.process!r}, which has "
             f"nothing in flight: record its invocation before it"
         )
     if event.f not in ("", operation.f) or event.key not in (None, operation.key):
         raise MalformedHistory(
-            f"{_where(event, position)}: {event.type!r} of {event.f!r} on {event.key!r} answers "
+            f"{event.type!r} of {event.f!r} on {event.key!r} answers "
             f"{operation.f!r} on {operation.key!r} ({operation.where}): process "
             f"{event.process!r} is used by two callers"
         )

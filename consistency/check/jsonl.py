@@ -75,11 +75,11 @@ def read(lines: Iterable[str | bytes], notes: list[str]) -> Iterator[Event]:
         try:
             yield _event(line, number)
         except MalformedHistory as error:
+            torn = f"line {number}: {error}"
             text = line if isinstance(line, str) else line.decode(errors="replace")
             # A first line with NUL characters is in a wider encoding, and not torn.
             if text.endswith("\n") or (number == 1 and "\0" in text):
-                raise
-            torn = str(error)
+                raise MalformedHistory(torn) from None
             notes.append(
                 f"line {number}, the last, is torn (its writer stopped in the middle) and was left "
                 f"out: what it would have answered counts as unknown"
@@ -89,22 +89,22 @@ def read(lines: Iterable[str | bytes], notes: list[str]) -> Iterator[Event]:
 def _event(line: str | bytes, number: int) -> Event:
     if len(line) > LINE_BYTES_MAX:
         raise MalformedHistory(
-            f"line {number}: {len(line)} bytes, {LINE_BYTES_MAX} at most: record smaller values"
+            f"{len(line)} bytes, {LINE_BYTES_MAX} at most: record smaller values"
         )
     try:
         text = line if isinstance(line, str) else line.decode("utf-8-sig")
     except UnicodeDecodeError:
         text = None
     if text is None or "\0" in text:  # ASCII text in a wider encoding is valid UTF-8
-        raise MalformedHistory(f"line {number}: not UTF-8 text: convert the history to UTF-8")
+        raise MalformedHistory("not UTF-8 text: convert the history to UTF-8")
     try:
         body: Any = _DECODER.decode(text)
     except (ValueError, RecursionError) as error:
         raise MalformedHistory(
-            f"line {number}: not JSON ({error}): every line is one event as an object"
+            f"not JSON ({error}): every line is one event as an object"
         ) from None
     if not is_dict(body):
-        raise MalformedHistory(f"line {number}: an event must be a JSON object, not {_kind(body)}")
+        raise MalformedHistory(f"an event must be a JSON object, not {_kind(body)}")
     return _fields(body, number)
 
 
@@ -123,26 +123,22 @@ def _kind(value: object) -> str:
 def _fields(body: dict[str, Any], number: int) -> Event:
     for name in body:
         if name not in FIELDS:
-            raise MalformedHistory(
-                f"line {number}: unknown field {name!r}: an event has {', '.join(FIELDS)}"
-            )
+            raise MalformedHistory(f"unknown field {name!r}: an event has {', '.join(FIELDS)}")
     type_ = TYPES.get(str(body.get("type")))
     if type_ is None:
-        raise MalformedHistory(
-            f"line {number}: 'type' is {body.get('type')!r}: one of {', '.join(TYPES)}"
-        )
+        raise MalformedHistory(f"'type' is {body.get('type')!r}: one of {', '.join(TYPES)}")
     for name in TEXTS:
         if not isinstance(body.get(name, ""), str | None):
-            _wrong(number, name, "text", body[name])
+            _wrong(name, "text", body[name])
     process: Any = body.get("process")
     time: Any = body.get("time")
     key = body.get("key")
     if not is_a(process, int, str):
-        _wrong(number, "process", "a number or a name", process)
+        _wrong("process", "a number or a name", process)
     if not is_a(time, int, float) or time < 0:
-        _wrong(number, "time", "nanoseconds (integer) or seconds (float) from 0 on", time)
+        _wrong("time", "nanoseconds (integer) or seconds (float) from 0 on", time)
     if key is not None and not is_a(key, int, str):
-        _wrong(number, "key", "a name or a number", key)
+        _wrong("key", "a name or a number", key)
     return Event(
         type_,
         process,
@@ -150,10 +146,10 @@ def _fields(body: dict[str, Any], number: int) -> Event:
         body.get("f") or "",
         key,
         body.get("value"),
-        _witness(body.get("witness"), number),
-        _dot(body.get("dot"), number),
-        _versions(body, "versions", number),
-        _versions(body, "shown", number),
+        _witness(body.get("witness")),
+        _dot(body.get("dot")),
+        _versions(body, "versions"),
+        _versions(body, "shown"),
         body.get("level"),
         body.get("session"),
         body.get("host"),
@@ -162,34 +158,34 @@ def _fields(body: dict[str, Any], number: int) -> Event:
     )
 
 
-def _wrong(number: int, name: str, wanted: str, value: Any) -> NoReturn:
-    raise MalformedHistory(f"line {number}: {name!r} must be {wanted}, not {value!r}")
+def _wrong(name: str, wanted: str, value: Any) -> NoReturn:
+    raise MalformedHistory(f"{name!r} must be {wanted}, not {value!r}")
 
 
-def _witness(value: Any, number: int) -> tuple[int, ...] | None:
+def _witness(value: Any) -> tuple[int, ...] | None:
     if value is None:
         return None
     parts = as_list(value)
     if len(parts) not in (2, 3) or not all(map(is_int, parts)):
-        _wrong(number, "witness", "[term, index] or [term, index, place]", value)
+        _wrong("witness", "[term, index] or [term, index, place]", value)
     return tuple(parts)
 
 
-def _dot(value: Any, number: int) -> tuple[Actor, int] | None:
+def _dot(value: Any) -> tuple[Actor, int] | None:
     if value is None:
         return None
     parts = as_list(value)
     if len(parts) != 2 or not is_a(parts[0], int, str) or not is_a(parts[1], int):
-        _wrong(number, "dot", "[actor, seq]", value)
+        _wrong("dot", "[actor, seq]", value)
     return (_actor(parts[0]), parts[1])
 
 
-def _versions(body: dict[str, Any], name: str, number: int) -> dict[Actor, int] | None:
+def _versions(body: dict[str, Any], name: str) -> dict[Actor, int] | None:
     value = body.get(name)
     if value is None:
         return None
     if not is_dict(value) or not all(map(is_int, value.values())):
-        _wrong(number, name, "an object of actor: seq", value)
+        _wrong(name, "an object of actor: seq", value)
     return {_actor(actor): seq for actor, seq in value.items()}
 
 

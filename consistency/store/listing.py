@@ -149,7 +149,7 @@ class Listing:
 
         def answers_for(key: str) -> bool:
             is_owner = self._core.plane.replica.owns(core.name, key) or core.is_home(key)
-            return is_owner or not self._core.core.nearest_owners(key)
+            return is_owner or not core.nearest_owners(key)
 
         return self.here(prefix, after, limit, answers_for)
 
