@@ -32,23 +32,26 @@ def between(left: Place, right: Place, actor: int, first: int, count: int) -> li
 
     The items have the dots (actor, first), (actor, first + 1), ... and share one run.
     """
-    seqs = range(first, first + count)
     run_left = left[:-3]
     run_right = right[:-3]
     ends = bool(left) and left[-LEVEL + 1] == actor
     begins = bool(right) and right[-LEVEL + 1] == actor
-    if ends and begins and run_left == run_right:
-        low = left[-3]
-        if step := (right[-3] - low) // (count + 1):
-            return [(*run_left, low + step * at, seq, 0) for at, seq in enumerate(seqs, 1)]
+    is_inside = ends and begins and run_left == run_right
+    step = (right[-3] - left[-3]) // (count + 1) if is_inside else 0
+    if step:
+        run = run_left
+        low = left[-3] + step
     elif ends and right[: len(run_left)] != run_left:
+        run = run_left
         low = left[-3] + SPACE
-        return [(*run_left, low + at, seq, 0) for at, seq in enumerate(seqs)]
     elif begins and left[: len(run_right)] != run_right:
+        run = run_right
         low = right[-3] - SPACE - count + 1
-        return [(*run_right, low + at, seq, 0) for at, seq in enumerate(seqs)]
-    path, rank = _hang(left, right)
-    return [(*path, rank, actor, first, at, seq, 0) for at, seq in enumerate(seqs)]
+    else:
+        path, rank = _hang(left, right)
+        run = (*path, rank, actor, first)
+        low = 0
+    return [(*run, low + (step or 1) * at, first + at, 0) for at in range(count)]
 
 
 def _hang(left: Place, right: Place) -> tuple[Place, int]:

@@ -74,7 +74,8 @@ class ShardRelease:
         """Return whether every stray has been confirmed by all its owners."""
         placement = self._placement()
         return placement is not None and all(
-            self._is_shown(placement, stray) or self._is_given(placement, stray)
+            self._is_shown(placement, stray)
+            or self._given_to(stray).issuperset(self._owners(placement, stray))
             for stray in self._strays(placement)
         )
 
@@ -163,9 +164,6 @@ class ShardRelease:
     def _is_shown(self, placement: Placement, stray: Stray) -> bool:
         check = self._current_check(stray)
         return check is not None and check.by.issuperset(self._owners(placement, stray))
-
-    def _is_given(self, placement: Placement, stray: Stray) -> bool:
-        return self._given_to(stray).issuperset(self._owners(placement, stray))
 
     # --- comparing --------------------------------------------------------------------------------
 

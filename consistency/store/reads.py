@@ -95,7 +95,8 @@ class Reads:
             seen = await self._elsewhere_or_here(key, level, past, until)
         if session is not None:
             refuse_after_loss(self._plane, session)  # a loss may have been reported during the read
-            self._saw(session, key, seen)
+            index = self.strong_index(key) if seen.seen_at is None else seen.seen_at
+            session.saw(seen.view.saw, index, seen.view.stamp)
         return seen
 
     async def after(self, key: str, session: Session, until: float, *, first: str) -> ReadResult:
@@ -135,10 +136,6 @@ class Reads:
         entry = entries[0]
         session.saw(seen_of(entries), 0, entry.stamp)
         return entry
-
-    def _saw(self, session: Session, key: str, seen: ReadResult) -> None:
-        index = self.strong_index(key) if seen.seen_at is None else seen.seen_at
-        session.saw(seen.view.saw, index, seen.view.stamp)
 
     def strong_index(self, key: str) -> int:
         """Return the log index that a read of this key has observed, or 0 if there is none."""

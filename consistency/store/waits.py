@@ -63,11 +63,8 @@ class DurableQueue:
         return bool(self._queue)
 
     def _end_late(self, now: float) -> None:
-        keep: deque[_Waiting] = deque()
-        for seq, future, until in self._queue:
-            if until > now and not future.done():
-                keep.append((seq, future, until))
-            elif not future.done():
+        for _, future, until in self._queue:
+            if until <= now and not future.done():
                 self._late += 1
                 future.set_exception(
                     OutcomeUnknown(
@@ -75,8 +72,8 @@ class DurableQueue:
                         "stores it: it is in memory and may become durable"
                     )
                 )
-        self._queue = keep
-        self._earliest = min((until for _, _, until in keep), default=NEVER)
+        self._queue = deque(waiting for waiting in self._queue if not waiting[1].done())
+        self._earliest = min((until for _, _, until in self._queue), default=NEVER)
 
     def end(self, error: QuorateError) -> None:
         """Fail all waiting calls with `OutcomeUnknown`, because the host is stopping."""
