@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from quorate.consistency.replica.outgoing import message
+from quorate.consistency.replica.outgoing import CLOCK_RETRY_S, message
 from quorate.consistency.replica.parts import ReplicaParts
 from quorate.consistency.versions.hlc import ClockAhead
 from quorate.core.structures.shapes import is_list
@@ -74,9 +74,9 @@ class ClockAgreement:
         self.replica.outgoing.rewind(known)
         if self._agree(own_ms, wall_ms):
             return
-        known.hold_until = self.replica.now() + self.replica.config.clock_retry_s
+        known.hold_until = self.replica.now() + CLOCK_RETRY_S
         if self.replica.hlc.now_ms() - own_ms > self.replica.config.drift_max_ms:
-            known.refuses_until = self.replica.now() + 3 * self.replica.config.clock_retry_s
+            known.refuses_until = self.replica.now() + 3 * CLOCK_RETRY_S
         self.check_refusals(peer)
 
     def _agree(self, other_ms: int, other_wall_ms: int) -> bool:

@@ -118,7 +118,6 @@ class ReplicaConfig:
     """The interval between progress reports to the peers."""
     vouch_wait_s: float = 2.0
     """How long after a restart updates wait for all members to vouch for the data folder."""
-    clock_retry_s: float = 1.0
     drift_max_ms: int = 1_000
     conflicts_max: int = 10_000
     """Conflicts kept per store."""

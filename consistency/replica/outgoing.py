@@ -28,6 +28,8 @@ from quorate.consistency.replica.redo_log import OwnRecord, RedoLog
 from quorate.consistency.replica.states import Vector
 from quorate.core.errors import CorruptStorage
 
+CLOCK_RETRY_S = 1.0
+"""The pause in the pushes to a peer that has refused this host's clock, or has a gap."""
 HURRY_S = 1.0
 """How long a peer gets every notice at once after its probe."""
 NOTICE_WAIT_S = 0.01
@@ -370,7 +372,7 @@ class UpdateSender:
         head = self.heads().get(actor, 0)
         if not peer.unacked and self.send(peer.host, message("gap", a=actor, h=head), False):
             self._counts["gaps"] += 1
-            peer.hold_until = now + self.config.clock_retry_s
+            peer.hold_until = now + CLOCK_RETRY_S
 
     def _first_after(self, position: int) -> int:
         """Return the index in `log.own` of the first record after `position`."""

@@ -14,6 +14,9 @@ from quorate.consistency.ring.placement import Placement
 from quorate.consistency.ring.ports import RebalancePort
 from quorate.core.system.clock import Clock, Scheduler
 
+SYNCS_MAX = 2
+"""The maximum number of peers from which shards are fetched concurrently."""
+REPORTS_KEPT_MAX = 100
 REPLICAS_DEFAULT = 3
 """The replica count for the first request, which is sent even if no store is known."""
 Parts = Callable[[int], frozenset[int]]
@@ -50,8 +53,6 @@ class RebalancerConfig:
     """The average interval between periodic exchanges."""
     retry_s: float = 1.0
     """The delay before an incomplete exchange is retried."""
-    tick_s: float = 0.25
-    """The interval between checks for pending work."""
     rescan_retry_s: float = 3.0
     dead_after_s: float = 60.0
     """A member that cannot be reached for longer is not waited for."""
@@ -59,10 +60,6 @@ class RebalancerConfig:
     """How long a ring must be stable before anything is dropped."""
     drop_pause_s: float = 0.02
     """The delay between two drops."""
-    syncs_max: int = 2
-    """The maximum number of peers from which shards are fetched concurrently."""
-    partitions_per_check_max: int = 64
-    reports_kept_max: int = 100
 
 
 @dataclass(slots=True)
@@ -83,11 +80,8 @@ class RingContext:
     up: set[str] = field(default_factory=set)
     down_since: dict[str, float] = field(default_factory=dict)
     running: bool = True
-    reports: deque[Report] = field(init=False)
+    reports: deque[Report] = field(default_factory=lambda: deque(maxlen=REPORTS_KEPT_MAX))
     """The last exchanges begun here, oldest first."""
-
-    def __post_init__(self) -> None:
-        self.reports = deque(maxlen=self.config.reports_kept_max)
 
     def now(self) -> float:
         return self.clock.monotonic()
@@ -127,11 +121,16 @@ class PeerBackoff(dict[str, float]):
         return peer in self._context.up and self._context.now() >= self.get(peer, 0.0)
 
 
+@dataclass(eq=False, repr=False)
 class _PeerSync:
     """Runs exchanges with one peer in sequence, grouping stores that need the same partitions."""
 
-    def __init__(self, context: RingContext, peer: str, parts: Parts, done: OnSynced) -> None:
-        self._context, self._peer, self._parts, self._done = context, peer, parts, done
+    context: RingContext
+    peer: str
+    parts: Parts
+    done: OnSynced
+
+    def __post_init__(self) -> None:
         self._handled: set[str] = set()
         self._others: dict[str, int] = {}
         self._reports: list[Report] = []
@@ -140,17 +139,17 @@ class _PeerSync:
         if groups := self._groups():
             self._next(groups)
         else:
-            self._done(True, self._reports)
+            self.done(True, self._reports)
 
     def _groups(self) -> list[tuple[frozenset[int], Sequence[str]]]:
         """What is still to be compared."""
-        known = self._others | dict(self._context.data.stores())
+        known = self._others | dict(self.context.data.stores())
         names = known.keys() - self._handled
         groups: dict[frozenset[int], list[str]] = {}
         if not self._handled and not self._reports:
-            groups[self._parts(REPLICAS_DEFAULT)] = []  # at least discover the peer's stores
+            groups[self.parts(REPLICAS_DEFAULT)] = []  # at least discover the peer's stores
         for name in sorted(names):
-            groups.setdefault(self._parts(known[name]), []).append(name)
+            groups.setdefault(self.parts(known[name]), []).append(name)
         self._handled.update(names)
         return [(parts, stores) for parts, stores in groups.items() if parts]
 
@@ -161,13 +160,13 @@ class _PeerSync:
         (parts, stores), *rest = groups
 
         def ended(report: Report) -> None:
-            self._context.reports.append(report)
+            self.context.reports.append(report)
             self._reports.append(report)
             self._others.update(report.others)
-            if report.complete and self._context.running:
+            if report.complete and self.context.running:
                 self._next(rest)
             else:
-                self._done(False, self._reports)
+                self.done(False, self._reports)
 
-        if not self._context.exchange.start(self._peer, stores, parts, ended):
-            self._done(False, self._reports)
+        if not self.context.exchange.start(self.peer, stores, parts, ended):
+            self.done(False, self._reports)

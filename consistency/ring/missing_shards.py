@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from quorate.consistency.merkle.initiator import Report
-from quorate.consistency.ring.context import PeerBackoff, RingContext
+from quorate.consistency.ring.context import SYNCS_MAX, PeerBackoff, RingContext
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Shard
 from quorate.core.structures.dicts import without_empty
 from quorate.core.structures.shapes import is_int
@@ -173,7 +173,7 @@ class AbsentMembers:
         if not self._spoke:
             return
         sources = self._sources(placement)
-        room = self._context.config.syncs_max - len(self._running)
+        room = SYNCS_MAX - len(self._running)
         for peer in sorted(sources - self._compared - self._running):
             if room > 0 and self._backoff.allows(peer):
                 room -= 1

@@ -21,6 +21,8 @@ from quorate.core.system.clock import NO_TIMER
 from quorate.core.values.codec import Malformed
 
 __all__ = ["Rebalancer", "RebalancerConfig", "RebalancerHooks"]
+TICK_S = 0.25
+"""The interval between checks for pending work."""
 NAMED_HOSTS_MAX = 3
 
 
@@ -52,7 +54,7 @@ class Rebalancer:
     def _on_tick(self) -> None:
         if not self._context.running:
             return
-        self._timer = self._context.scheduler.call_later(self._context.config.tick_s, self._on_tick)
+        self._timer = self._context.scheduler.call_later(TICK_S, self._on_tick)
         self.acquisition.work()
         self.release.work()
         self.maintenance.work()

@@ -16,7 +16,7 @@ from their other owners. It does not wait for unreachable members, unless they h
 from __future__ import annotations
 
 from quorate.consistency.merkle.initiator import Report
-from quorate.consistency.ring.context import PeerBackoff, RingContext
+from quorate.consistency.ring.context import SYNCS_MAX, PeerBackoff, RingContext
 from quorate.consistency.ring.missing_shards import NO_SHARDS, AbsentMembers, ByMember, merged
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring, Shard
 from quorate.consistency.ring.ports import EMPTY
@@ -246,7 +246,7 @@ class ShardAcquisition:
         busy = had | self._running
         waiting = [p for p in self._sources() if p not in busy and self._backoff.allows(p)]
         self._context.rng.shuffle(waiting)
-        for peer in waiting[: max(0, self._context.config.syncs_max - len(self._running))]:
+        for peer in waiting[: max(0, SYNCS_MAX - len(self._running))]:
             self._sync_with(peer, placement, counts)
 
     def _sync_with(self, peer: str, placement: Placement, counts: bool) -> None:

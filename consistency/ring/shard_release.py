@@ -20,6 +20,7 @@ from quorate.consistency.merkle.tree import PARTITION_LEVEL
 from quorate.consistency.ring.context import PeerBackoff, RingContext
 from quorate.consistency.ring.placement import PARTITIONS, Placement
 
+PARTITIONS_PER_CHECK_MAX = 64
 _ALL_PARTITIONS = frozenset(range(PARTITIONS))
 Stray = tuple[str, int]
 """A (store, partition) that this host holds but does not own."""
@@ -179,8 +180,7 @@ class ShardRelease:
                     wanted.setdefault((peer, stray[0]), set()).add(stray[1])
         if wanted:
             (peer, store), partitions = min(wanted.items())
-            some = sorted(partitions)[: self._context.config.partitions_per_check_max]
-            self._check(peer, store, some)
+            self._check(peer, store, sorted(partitions)[:PARTITIONS_PER_CHECK_MAX])
 
     def _check(self, peer: str, store: str, partitions: list[int]) -> None:
         before = {partition: self._checks[store, partition] for partition in partitions}
