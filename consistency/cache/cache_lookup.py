@@ -56,8 +56,7 @@ class CacheReader:
 
     def _record[R](self, machine: Machine, key: str, kind: type[R]) -> tuple[R | None, int]:
         """Return the record of a key, if it is of that kind, and the key's revision."""
-        row = machine.kv_get(key, self.namespace)
-        if row is None:
+        if (row := machine.kv_get(key, self.namespace)) is None:
             return None, 0
         record = records.decode_bytes(row.value)
         return record if isinstance(record, kind) else None, row.mod_revision

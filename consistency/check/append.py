@@ -274,8 +274,7 @@ def _reads(graph: Graph, number: int, read: Read, writers: dict[Name, int], orde
         graph.add(writer, number, "wr", f"saw its append to {read.key!r}")
     behind = len(read.elements)
     if behind < len(order.elements):
-        writer = writers.get((read.key, order.elements[behind]))
-        if writer is not None:
+        if (writer := writers.get((read.key, order.elements[behind]))) is not None:
             graph.add(number, writer, "rw", f"did not see its append to {read.key!r}")
 
 

@@ -124,8 +124,7 @@ def _fields(body: dict[str, Any], number: int) -> Event:
     for name in body:
         if name not in FIELDS:
             raise MalformedHistory(f"unknown field {name!r}: an event has {', '.join(FIELDS)}")
-    type_ = TYPES.get(str(body.get("type")))
-    if type_ is None:
+    if (type_ := TYPES.get(str(body.get("type")))) is None:
         raise MalformedHistory(f"'type' is {body.get('type')!r}: one of {', '.join(TYPES)}")
     for name in TEXTS:
         if not isinstance(body.get(name, ""), str | None):
@@ -181,8 +180,7 @@ def _dot(value: Any) -> tuple[Actor, int] | None:
 
 
 def _versions(body: dict[str, Any], name: str) -> dict[Actor, int] | None:
-    value = body.get(name)
-    if value is None:
+    if (value := body.get(name)) is None:
         return None
     if not is_dict(value) or not all(map(is_int, value.values())):
         _wrong(name, "an object of actor: seq", value)

@@ -66,8 +66,7 @@ def check_siblings(updates: Sequence[Operation], finals: Sequence[Operation]) ->
     for read in finals:
         shown = set(map(freeze, elements(read)))
         for value in shown:
-            writer = by_value.get(value)
-            if writer is None:
+            if (writer := by_value.get(value)) is None:
                 text = f"{read} shows {show(value)}, which nobody wrote"
                 yield Anomaly("phantom-value", text, (read,))
             elif newer := replaced(writer, writes):

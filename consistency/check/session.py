@@ -153,8 +153,7 @@ class _Checker:
 
     def wrote(self, op: Operation) -> None:
         session = self.sessions[op.session or ""]
-        name = self.vectors.name(op)
-        if name is None:
+        if (name := self.vectors.name(op)) is None:
             self.blind += 1
             return
         if op.versions is not None and name.keys() <= op.versions.keys():
@@ -165,8 +164,7 @@ class _Checker:
 
     def read(self, op: Operation) -> None:
         session = self.sessions[op.session or ""]
-        seen = self.vectors.seen(op)
-        if seen is None:
+        if (seen := self.vectors.seen(op)) is None:
             self.blind += 1
             return
         self._keeps(session, op, seen)

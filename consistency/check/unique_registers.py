@@ -76,8 +76,7 @@ def check(
             clusters[output].add(op)
     found: list[Anomaly] = []
     for op, value in observed:
-        cluster = clusters.get(value)
-        if cluster is None:
+        if (cluster := clusters.get(value)) is None:
             found.append(_anomaly("phantom-value", f"{op} read a value that nobody wrote", op))
         elif cluster.writer and op.ended < cluster.writer.invoked:
             text = f"{op} ended before {cluster.writer} began"

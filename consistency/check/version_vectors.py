@@ -85,12 +85,10 @@ class VersionVectors:
             return op.versions
         if scheme == "log" and op.witness is not None:
             return {LOG: op.witness[1]}
-        writer = self._writers.get((op.key, freeze(op.result)))
-        if writer is None:
+        if (writer := self._writers.get((op.key, freeze(op.result)))) is None:
             unwritten = op.result is None and (op.key, None) not in self._writers
             return {} if unwritten and scheme is not None else None
-        name = self.name(writer)
-        if name is None:
+        if (name := self.name(writer)) is None:
             return None
         seen: dict[Actor, int] = dict(name)
         if scheme == "versions" and writer.versions is not None:

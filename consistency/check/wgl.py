@@ -148,8 +148,7 @@ def search(calls: Sequence[Call], initial: State, step: Step, steps_max: int = S
                 entry = following[entry]
                 continue
             steps += 1
-            after = step(state, codes[i])
-            if after is None:
+            if (after := step(state, codes[i])) is None:
                 entry = following[entry]
                 continue
             new_base = base

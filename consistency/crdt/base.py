@@ -69,8 +69,7 @@ class Crdt(ABC):
 
         Raises `UsageError` for an unknown operation or a wrong number of arguments.
         """
-        takes = cls.ops.get(op)
-        if takes is None:
+        if (takes := cls.ops.get(op)) is None:
             known = ", ".join(sorted(cls.ops))
             raise UsageError(f"{cls.kind} has no operation {op!r:.60}: it has {known}")
         if type(args) is not list or not takes[0] <= len(args) <= takes[1]:

@@ -69,8 +69,7 @@ class _Counter(DotStore[Entry]):
             total = -total
         spans_of = self.context.spans
         entries = self.dots.get(actor)
-        spans = spans_of.get(actor)
-        if spans is None:
+        if (spans := spans_of.get(actor)) is None:
             self.dots[actor] = {seq: (seq, total, 0, 0)}
             spans_of[actor] = (seq - 1, seq)
             return [self.code, actor, seq - 1, 1, 0, 0, total]
@@ -129,8 +128,7 @@ class _Counter(DotStore[Entry]):
             return None
         spans_of = self.context.spans
         held = self.dots.get(actor)
-        own = spans_of.get(actor)
-        if own is None:
+        if (own := spans_of.get(actor)) is None:
             if cut is None or not cut.get(actor, 0) <= low < first <= last:
                 return None
             if len(wire) != BRIEF_PARTS or type(code) is not int or not 0 < actor <= GREATEST_ACTOR:

@@ -45,8 +45,7 @@ class DotStore[P](Crdt):
     # --- adding and removing dots -----------------------------------------------------------------
 
     def put_dot(self, actor: int, seq: int, payload: P) -> None:
-        held = self.dots.get(actor)
-        if held is None:
+        if (held := self.dots.get(actor)) is None:
             self.dots[actor] = {seq: payload}
         else:
             held[seq] = payload

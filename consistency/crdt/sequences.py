@@ -66,8 +66,7 @@ class Sequence(DotStore[Item]):
     def put_dot(self, actor: int, seq: int, payload: Item) -> None:
         super().put_dot(actor, seq, payload)
         place = payload[0]
-        cell = self.cells.get(place)
-        if cell is not None:
+        if (cell := self.cells.get(place)) is not None:
             self.cells[place] = (*cell, (actor, seq))
             return
         self.cells[place] = ((actor, seq),)

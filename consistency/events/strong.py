@@ -101,8 +101,7 @@ class StrongStrand:
         return row and self.get(codec.decode_value(row.value))
 
     def _head(self) -> _Head:
-        row = self._group.machine.kv_get(self._keys.head, self._ns)
-        if row is None:
+        if (row := self._group.machine.kv_get(self._keys.head, self._ns)) is None:
             return _Head(0, 0, 0)
         number, stamp = codec.decode_value(row.value)
         return _Head(number, stamp, row.mod_revision)

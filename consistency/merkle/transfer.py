@@ -160,8 +160,7 @@ class SendStep:
                     self._keys.popleft()
                     return None, ContextStep(self._store, key, self._rest())
                 break
-            data = exported(whole.data, self._store, key)
-            if data is not None:
+            if (data := exported(whole.data, self._store, key)) is not None:
                 size += weight(key, data)
                 if states and size > STATES_BYTES_MAX:
                     break

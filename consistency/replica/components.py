@@ -262,8 +262,7 @@ class ReplicaComponents:
         self.identity.on_synced(self.log.synced)
         self.incoming.send_acks()
         self.exchange.on_synced(self.log.synced)
-        own = moved.get(self.actor)
-        if own is not None:
+        if (own := moved.get(self.actor)) is not None:
             self.hooks.on_durable(own)
             self.plan_pump()
         self.hooks.on_applied()

@@ -60,8 +60,7 @@ class ConflictFeed:
 
     def _drop(self, held: StoreStates, serial: int) -> None:
         row_key = held.prefix + ROW + serial.to_bytes(8)
-        body = self._disk.get(CONFLICTS, row_key)
-        if body is not None:
+        if (body := self._disk.get(CONFLICTS, row_key)) is not None:
             gone = conflict_of(held.definition.name, codec.loads(body))
             self._disk.delete(CONFLICTS, held.prefix + KNOWN + mark_of(gone))
             self._disk.delete(CONFLICTS, row_key)

@@ -54,8 +54,7 @@ class Freshness:
 
     def on_heads(self, host: str, number: int, heads: Vector) -> None:
         """Record a member's reply to probe `number`."""
-        asked_at = self._asked.get(number)
-        if asked_at is None:
+        if (asked_at := self._asked.get(number)) is None:
             return
         member = self._members.setdefault(host, Member())
         if asked_at >= member.heads_at:
@@ -87,8 +86,7 @@ class Freshness:
 
         Returns None unless all of them have answered a probe sent at or after `since`.
         """
-        furthest = self.heads(hosts, since)
-        if furthest is None:
+        if (furthest := self.heads(hosts, since)) is None:
             return None
         return sum(max(0, seq - self._seen.get(actor, 0)) for actor, seq in furthest.items())
 

@@ -77,8 +77,7 @@ class Identity:
             self.volatile = False
         elif (marked is not None or not mark) and self.refill == recorded:
             return
-        writer = engine.writer()
-        if writer is None:
+        if (writer := engine.writer()) is None:
             raise InvariantBroken("the replica's log is busy before it was opened")
         writer.put(META, IDENTITY, self._encode())
         writer.put(META, REFILL, self.refill.encode())

@@ -66,8 +66,7 @@ class KeyOrder:
         if not self._together:
             return
         scope = key.partition("/")[0]
-        fresh = self._fresh.get(scope)
-        if fresh is not None:
+        if (fresh := self._fresh.get(scope)) is not None:
             fresh.pop(key, None)
             if not fresh:
                 del self._fresh[scope]

@@ -165,8 +165,7 @@ class StoreStates:
         if state is None:
             if not self.tree.bucket(bucket_of(self.point(key))):
                 return None  # an empty bucket needs no disk look-up
-            value = self.disk.get(KEYS, self.row_key(key))
-            if value is None:
+            if (value := self.disk.get(KEYS, self.row_key(key))) is None:
                 return None
             state = self.states[key] = self._decode(key, value)
             self._resolve(key, state)
@@ -211,8 +210,7 @@ class StoreStates:
             if left_bytes <= 0:
                 break
             self.flushing.pop(key, None)
-            state = self.states.get(key)
-            if state is None:
+            if (state := self.states.get(key)) is None:
                 continue
             row_key = self.row_key(key)
             essence, body = state.encode()

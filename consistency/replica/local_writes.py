@@ -347,15 +347,13 @@ class Writer:
         return self.put(store, key, None, deps, floor)
 
     def _store(self, store: str) -> StoreStates:
-        held = self.key_states.stores.get(store)
-        if held is None:
+        if (held := self.key_states.stores.get(store)) is None:
             raise UsageError(f"store {store!r} was deleted, or was never defined on this host")
         return held
 
     def _earlier(self, store: str, key: str, kind: int | str) -> batches.Update | None:
         """Remove and return the key's row in the current batch, so that it can be superseded."""
-        row = self._rows.get((store, key))
-        if row is None:
+        if (row := self._rows.get((store, key))) is None:
             return None
         if row[batches.KIND] != kind:
             self.close_batch()

@@ -140,8 +140,7 @@ class StateMerger:
         or advances a cached counter.
         """
         for name, run in groupby(updates, _store_of):
-            held = self.key_states.stores.get(name)
-            if held is None:
+            if (held := self.key_states.stores.get(name)) is None:
                 for update in run:
                     self.apply(actor, update, group)
                 continue
@@ -193,8 +192,7 @@ class StateMerger:
         if state is None and kind in BY_KIND:
             state = self.new_crdt(kind)
         if state and state.kind == kind and isinstance(state, CrdtState):
-            by_hand = state.crdt.merge_wire(first, self.collected)
-            if by_hand is not None:
+            if (by_hand := state.crdt.merge_wire(first, self.collected)) is not None:
                 if state.took(stamp, deps) or by_hand:
                     self.changed(held, key, state, group)
                 return
@@ -234,8 +232,7 @@ class StateMerger:
     def drop_dead(self, name: str, key: str, cut: Vector, group: int) -> bool:
         """Drop a key's updates up to `cut`, because its owners have collected them."""
         held = self.key_states.store(name)
-        state = held.load(key)
-        if state is None:
+        if (state := held.load(key)) is None:
             return False
         if state.covered_by(cut):
             if self.pinned(name, key):

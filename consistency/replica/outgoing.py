@@ -384,8 +384,7 @@ class UpdateSender:
         return self.routes.body_for(host, record.position, body) if self.routes else body
 
     def _body(self, record: OwnRecord) -> bytes:
-        body = self.log.body(record.position)
-        if body is None:
+        if (body := self.log.body(record.position)) is None:
             raise CorruptStorage(f"own log record {record.position} is gone")
         return body
 

@@ -145,8 +145,7 @@ class RedoLog:
         return position
 
     def _forget_fresh(self, position: int) -> None:
-        body = self._fresh.pop(position, None)
-        if body is not None:
+        if (body := self._fresh.pop(position, None)) is not None:
             self._fresh_bytes -= len(body)
 
     def _append(self, body: bytes) -> int:
@@ -215,8 +214,7 @@ class RedoLog:
         self._retry = NO_TIMER
         if self._stopped:
             return
-        writer = self.engine.writer()
-        if writer is None:
+        if (writer := self.engine.writer()) is None:
             self.engine.when_writable(self._put)
             return
         self._fill(writer)
@@ -262,8 +260,7 @@ class RedoLog:
         while self._forming or self._meta or self._committing:
             if not self._committing:
                 self._close_group()
-            writer = self.engine.writer()
-            if writer is None:
+            if (writer := self.engine.writer()) is None:
                 raise StorageFailed("the replica's log cannot be written any more")
             self._fill(writer)
             self.engine.commit_blocking()

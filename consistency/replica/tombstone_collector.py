@@ -103,8 +103,7 @@ class Collector:
         self._stopped = True
 
     def _collect(self, held: StoreStates, key: str) -> None:
-        state = held.load(key)
-        if state is None:
+        if (state := held.load(key)) is None:
             held.not_collectable(key)
             return
         cut = self.merger.known_of(held, key, self._cut)

@@ -184,8 +184,7 @@ class RingCoordinator:
         if away_s > self.config.pause_s:  # this host was paused, so it could not hear the others
             self._heard = {host: at + away_s for host, at in self._heard.items()}
         self._checked_at = now
-        proposal = decide(self.view(), self.config)
-        if proposal is not None:
+        if (proposal := decide(self.view(), self.config)) is not None:
             self.proposals += 1
             self.why = proposal.why
         return proposal

@@ -82,8 +82,7 @@ class ShardRelease:
 
     def lacking(self, host: str, store: str) -> frozenset[int]:
         """Return the stray partitions of a store that their owner `host` has not confirmed."""
-        placement = self._placement()
-        if placement is None:
+        if (placement := self._placement()) is None:
             return frozenset()
         return frozenset(
             stray[1]

@@ -128,8 +128,7 @@ def wanted(
     level = options.get("consistency") or _default_level(defaults.level_for(options), session, crdt)
     level = levels.check_update_level(level, crdt=crdt, what=what)
     wait_for = levels.check_count("wait_for", options.get("wait_for", 1), WAIT_FOR_HOSTS_MAX, what)
-    replicas = options.get("replicas")
-    if replicas is not None:
+    if (replicas := options.get("replicas")) is not None:
         levels.check_count("replicas", replicas, core.definition.replicas, what)
     most = replicas or core.definition.replicas
     if wait_for > most:

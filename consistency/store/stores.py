@@ -371,8 +371,7 @@ class HostStores:
         catalog = self.plane.catalog
         if parts is not None and name in catalog.agreed:
             return parts
-        definition = catalog.find(name)
-        if definition is None:
+        if (definition := catalog.find(name)) is None:
             raise NotCommitted(f"host {self.plane.host_id!r} does not know store {name!r} yet")
         if name not in catalog.agreed:
             catalog.take(definition._replace(merge=self._merge_of(name)))

@@ -63,8 +63,7 @@ class StrongReads:
         record = core.record(key)
         if crdt := adoption.crdt_of(core, key, remote):
             return crdt
-        newer = adoption.newer_write(core, key, remote)
-        if newer is None:
+        if (newer := adoption.newer_write(core, key, remote)) is None:
             return strong_view(record)
         # An adopted value would hide the concurrent values that siblings and merges must keep.
         if not newer.conflict and (needs_version or core.definition.resolver == "lww"):

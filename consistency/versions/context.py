@@ -94,8 +94,7 @@ class CausalContext:
         """Add the dots low+1 .. high of `actor` (none if low >= high)."""
         if low >= high:
             return
-        spans = self.spans.get(actor)
-        if spans is None:
+        if (spans := self.spans.get(actor)) is None:
             self.spans[actor] = (low, high)
         elif len(spans) == 2 and spans[0] <= low <= spans[1]:
             if high > spans[1]:
@@ -108,8 +107,7 @@ class CausalContext:
         changed = False
         mine = self.spans
         for actor, theirs in other.spans.items():
-            spans = mine.get(actor)
-            if spans is None:
+            if (spans := mine.get(actor)) is None:
                 mine[actor] = theirs
                 changed = True
             elif len(spans) == 2 and len(theirs) == 2 and spans[0] <= theirs[0] <= spans[1]:

@@ -40,8 +40,7 @@ class JobReads:
             if value is not None and row.carried is None and not row.errors:
                 return row, value
         job = f"{queue}*{id_}".encode()
-        record = self._store.get(JOBS, job_rows.RECORD + job)
-        if record is None:
+        if (record := self._store.get(JOBS, job_rows.RECORD + job)) is None:
             row = table.old.row(queue, id_) if table.old.may_remain else None
             return row and (row, table.old.value(queue, id_))
         value = job_rows.inline_value(record)

@@ -119,8 +119,7 @@ class JobApplier:
     def _finish(self, name: str, id_: str) -> bool:
         """Complete a job if it is running and is not in a pipeline. Return whether it was."""
         table = self._table
-        row = table.running.get((name, id_))
-        if row is None:
+        if (row := table.running.get((name, id_))) is None:
             return False
         now_ms = max(self._due.tick_ms(), row.renewed_ms)
         revision = table.begin()
