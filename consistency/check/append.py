@@ -273,9 +273,8 @@ def _reads(graph: Graph, number: int, read: Read, writers: dict[Name, int], orde
     if writer is not None:
         graph.add(writer, number, "wr", f"saw its append to {read.key!r}")
     behind = len(read.elements)
-    if behind < len(order.elements):
-        if (writer := writers.get((read.key, order.elements[behind]))) is not None:
-            graph.add(number, writer, "rw", f"did not see its append to {read.key!r}")
+    if behind < len(order.elements) and (name := (read.key, order.elements[behind])) in writers:
+        graph.add(number, writers[name], "rw", f"did not see its append to {read.key!r}")
 
 
 # --- small counterexamples ------------------------------------------------------------------------

@@ -160,11 +160,6 @@ def from_row(log: str, strand: str, number: int, row: Any) -> Event | None:
 # --- versions -------------------------------------------------------------------------------------
 
 
-def counted(version: Mapping[str, int]) -> int:
-    """Return the number of events in a version."""
-    return sum(version.values())
-
-
 def check_version(value: object) -> Version:
     """Validate a version that a caller passed. Raises `UsageError`."""
     if not isinstance(value, Mapping):

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
-from quorate.consistency.events.event import Event, Version, counted
+from quorate.consistency.events.event import Event, Version
 from quorate.consistency.replica.states import flat, from_flat
 from quorate.consistency.versions.vectors import covers
 from quorate.core.errors import UsageError
@@ -38,7 +38,7 @@ class Snapshot(NamedTuple):
     @property
     def events(self) -> int:
         """The number of included events."""
-        return counted(self.version)
+        return sum(self.version.values())
 
 
 def fold_id(name: str, version: int, view: str, initial: bytes) -> str:

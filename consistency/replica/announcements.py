@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from typing import Any
 from zlib import crc32
 
-from quorate.consistency.replica.outgoing import message
 from quorate.consistency.replica.parts import ReplicaParts
 from quorate.consistency.replica.states import Vector
 from quorate.core.values import codec
@@ -79,7 +78,8 @@ class Announcements:
     def greet(self, peer: str, *, reply: bool = False) -> None:
         """Send this host's identity and progress to `peer`."""
         self._announced.pop(peer, None)
-        parts = message(
+        is_sent = self.replica.post(
+            peer,
             "hello",
             h=self.heads(),
             v=dict(self.replica.progress.applied),
@@ -91,7 +91,6 @@ class Announcements:
             w=self.replica.hlc.times_ms(),
             u=list(self._used),
         )
-        is_sent = self.replica.send(peer, parts, False)
         self._sent_stores[peer] = len(self._used) if is_sent else 0
 
     def tell(self, *, now: bool = False) -> None:
@@ -112,7 +111,8 @@ class Announcements:
             if announced == notification and not now and self._ticks - at < REPEAT_TICKS:
                 continue
             unsent = used[self._sent_stores.get(peer, 0) :]
-            report = message("know", e=epoch, v=vector, h=heads, w=times_ms, u=unsent, g=index)
-            if self.replica.send(peer, report, False):
+            if self.replica.post(
+                peer, "know", e=epoch, v=vector, h=heads, w=times_ms, u=unsent, g=index
+            ):
                 self._announced[peer] = (notification, self._ticks)
                 self._sent_stores[peer] = len(used)

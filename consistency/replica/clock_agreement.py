@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from quorate.consistency.replica.outgoing import CLOCK_RETRY_S, message
+from quorate.consistency.replica.outgoing import CLOCK_RETRY_S
 from quorate.consistency.replica.parts import ReplicaParts
 from quorate.consistency.versions.hlc import ClockAhead
 from quorate.core.structures.shapes import is_list
@@ -63,7 +63,7 @@ class ClockAgreement:
             self._no_longer_refused(peer)
 
     def _report_ahead(self, peer: str) -> None:
-        self.replica.send(peer, message("ahead", w=self.replica.hlc.times_ms()), False)
+        self.replica.post(peer, "ahead", w=self.replica.hlc.times_ms())
 
     # --- this host's clock ------------------------------------------------------------------------
 

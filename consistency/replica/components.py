@@ -250,6 +250,9 @@ class ReplicaComponents:
         else:
             self.outgoing.on_down(peer)
 
+    def post(self, peer: str, kind: str, **parts: Any) -> bool:
+        return self.send(peer, message(kind, **parts), False)
+
     def _before_commit(self) -> None:
         self.writer.close_batch()
         if self.writer.logged > self.progress.seen.get(self.actor, 0):
@@ -303,7 +306,7 @@ class ReplicaComponents:
         """Tell the peers that this host cannot read an update."""
         if self._timer is not NO_TIMER:
             for peer in self.key_owners.others():
-                self.send(peer, message("ack", v={}, unread=[store, key, text]), False)
+                self.post(peer, "ack", v={}, unread=[store, key, text])
 
     def _own_durable(self) -> Vector:
         applied = self.progress.applied

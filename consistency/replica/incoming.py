@@ -35,7 +35,6 @@ from quorate.consistency.replica.clock_agreement import ClockAgreement
 from quorate.consistency.replica.identity import ActorSelector
 from quorate.consistency.replica.key_states import SLICE_HEAP_BYTES
 from quorate.consistency.replica.log_resend import Rescans
-from quorate.consistency.replica.outgoing import message
 from quorate.consistency.replica.parts import ReplicaParts
 from quorate.consistency.replica.progress import Report
 from quorate.consistency.replica.states import Vector, joined, vector_from
@@ -177,13 +176,13 @@ class UpdateReceiver:
         if progress.actors.get(actor) != peer:
             self._counts["unknown"] += 1
             # A push can overtake its actor's `hello`.
-            self.replica.send(peer, message("who"), False)
+            self.replica.post(peer, "who")
             return False
         seen = progress.seen.get(actor, 0)
         came = assembler.upto(actor, seen)
         if not again and batch.prev > came:
             self._counts["gaps"] += 1
-            self.replica.send(peer, message("need", a=actor, s=seen, p=assembler.vector()), False)
+            self.replica.post(peer, "need", a=actor, s=seen, p=assembler.vector())
             return False
         if not again and batch.upto <= came:
             self._counts["duplicates"] += 1
@@ -199,7 +198,7 @@ class UpdateReceiver:
             progress.saw_ahead({actor: batch.upto})
             self._join(body, batch, 0)
         elif assembler.keep(batch, body):
-            self.replica.send(peer, message("parts", v=assembler.vector()), False)
+            self.replica.post(peer, "parts", v=assembler.vector())
             return True
         else:
             for part in assembler.take(actor):
@@ -230,7 +229,7 @@ class UpdateReceiver:
                 ready.setdefault(peer, {})[actor] = upto
         self._acks = [ack for ack in self._acks if ack[0] > synced]
         for peer, vector in ready.items():
-            self.replica.send(peer, message("ack", v=vector), False)
+            self.replica.post(peer, "ack", v=vector)
 
     def _on_ack(self, peer: str, parts: dict[str, Any]) -> None:
         self._acked(peer, vector_from(parts["v"]))
@@ -279,14 +278,14 @@ class UpdateReceiver:
         if type(parts["h"]) is not int:
             raise Malformed("a gap message must give the last update's position")
         if applied:
-            self.replica.send(peer, message("ack", v={actor: applied}), False)
+            self.replica.post(peer, "ack", v={actor: applied})
         if applied < parts["h"]:
             self.replica.hooks.on_gap(peer)
 
     def _on_probe(self, peer: str, parts: dict[str, Any]) -> None:
         orphans = self.replica.progress.orphans(self.replica.identity.own)
         known_heads = orphans | self.announcements.heads()
-        self.replica.send(peer, message("heads", id=parts["id"], h=known_heads), False)
+        self.replica.post(peer, "heads", id=parts["id"], h=known_heads)
         if self.replica.outgoing.hurry(peer):
             self.replica.plan_pump()
 

@@ -45,7 +45,7 @@ class KeyOwners:
         ring = self.ring
         if ring is None:
             return
-        hosts = {*ring.hosts, *(ring.before or ()), *self.members, self._host_id}
+        hosts = {*ring.holders, *self.members, self._host_id}
         fewest = min((s.replicas for s in self._key_states.stores.values()), default=1)
         self.everywhere = len(hosts) <= fewest
 

@@ -191,8 +191,9 @@ class StateMerger:
         state = held.states.get(key) or held.load(key)
         if state is None and kind in BY_KIND:
             state = self.new_crdt(kind)
-        if state and state.kind == kind and isinstance(state, CrdtState):
-            if (by_hand := state.crdt.merge_wire(first, self.collected)) is not None:
+        if isinstance(state, CrdtState) and state.kind == kind:
+            by_hand = state.crdt.merge_wire(first, self.collected)
+            if by_hand is not None:
                 if state.took(stamp, deps) or by_hand:
                     self.changed(held, key, state, group)
                 return

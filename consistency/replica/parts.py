@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import Any, Protocol
 
 from quorate.consistency.merkle.ports import Send
 from quorate.consistency.replica.definitions import ReplicaConfig
@@ -46,6 +46,10 @@ class ReplicaParts(Protocol):
     flusher: Flusher
     identity: Identity
     assembler: UpdateAssembler
+
+    def post(self, peer: str, kind: str, **parts: Any) -> bool:
+        """Send a short message. Return False if the link does not take it."""
+        ...
 
     def plan_pump(self) -> None:
         """Schedule a push."""

@@ -21,7 +21,7 @@ from quorate.consistency.replica.definitions import (
 )
 from quorate.consistency.replica.key_states import META, REMOVED_MAX_KEYS, STATE_TABLES
 from quorate.consistency.replica.local_writes import Update
-from quorate.consistency.replica.outgoing import HURRY_S, message
+from quorate.consistency.replica.outgoing import HURRY_S
 from quorate.consistency.replica.recipients import Routes
 from quorate.consistency.replica.redo_log import LOG_TABLES
 from quorate.consistency.replica.repair_merge import GONE
@@ -171,7 +171,7 @@ class StoreReplica(ReplicaComponents):
                 continue
             if now - self._hurried_at.get(host, -HURRY_S) >= HURRY_S / 2:
                 self._hurried_at[host] = now
-                self.send(host, message("probe", id=0), False)  # the reply to probe 0 is ignored
+                self.post(host, "probe", id=0)  # the reply to probe 0 is ignored
 
     def read(self, store: str, key: str) -> KeyState | None:
         """Return a key's newest state. It is not yet synced if its `lsn` exceeds `synced_lsn`."""
@@ -267,7 +267,7 @@ class StoreReplica(ReplicaComponents):
         """Ask every member for its latest sequence numbers. Replies trigger `hooks.on_fresh`."""
         number = self.freshness.ask()
         for host in self.others():
-            self.send(host, message("probe", id=number), False)
+            self.post(host, "probe", id=number)
 
     # --- for exchanges and moves ------------------------------------------------------------------
 
@@ -326,7 +326,7 @@ class StoreReplica(ReplicaComponents):
         """
         ring = self.ring
         others = self.key_owners.others()
-        if ring is None or ring.before is not None:
+        if ring is None or ring.is_moving:
             return {}
         # Former actors of this host count too: after a rollback, others have more of them.
         return self.progress.buried([self.identity.actor], others, ring.epoch)

@@ -56,7 +56,7 @@ class Collector:
         and a later delete must win over them when it returns.
         """
         ring = self.key_owners.ring
-        if ring is None or ring.before is not None or self.host_id not in ring.hosts:
+        if ring is None or ring.is_moving or self.host_id not in ring.hosts:
             return {}
         members = (self.host_id, *self.key_owners.others())
         return self.progress.stable(self.host_id, members, ring.epoch)

@@ -69,7 +69,7 @@ def decide(view: View, config: CoordinatorConfig) -> Proposal | None:
     if ring is None:
         hosts = sorted(view.members - view.leaving)[:HOSTS_MAX_HOSTS]
         return Proposal(Ring.of(1, hosts), "the first ring") if hosts else None
-    if ring.before is not None:
+    if ring.is_moving:
         return _moving(view, ring, config)
     for _, rest, why in _departures(view, ring, config):
         return Proposal(Ring.of(ring.epoch + 1, rest, ring.hosts), why)

@@ -70,6 +70,15 @@ class Ring(NamedTuple):
     hosts: tuple[str, ...]
     before: tuple[str, ...] | None = None
 
+    @property
+    def is_moving(self) -> bool:
+        return self.before is not None
+
+    @property
+    def holders(self) -> set[str]:
+        """The hosts that own data, or owned it before the present move."""
+        return {*self.hosts, *(self.before or ())}
+
     @classmethod
     def of(cls, epoch: int, hosts: Iterable[str], before: Iterable[str] | None = None) -> Ring:
         """A ring of these hosts in any order. Raises UsageError where `from_plain` would."""

@@ -184,7 +184,7 @@ class Rebalancer:
         if not self._drained or placement is None:
             return
         ring = placement.ring
-        if ring.before is not None or not ring.hosts or self._context.host_id in ring.hosts:
+        if ring.is_moving or not ring.hosts or self._context.host_id in ring.hosts:
             return
         if not self.release.gives:
             self._make_updates(False)  # otherwise some update would always be in flight
@@ -251,7 +251,7 @@ def _stray(
 ) -> tuple[str, str] | None:
     """Return (store, key) of the first local key that `host` has yet to take over."""
     for store, replicas in context.data.stores().items():
-        if placement.ring.before is not None:
+        if placement.ring.is_moving:
             lacking = placement.gained(host, replicas)
         elif context.host_id not in placement.ring.hosts:
             lacking = release.lacking(host, store)

@@ -155,7 +155,7 @@ class RepairSchedule:
     ) -> None:
         ring = placement.ring
         host = self._context.host_id
-        if ring.before is not None:
+        if ring.is_moving:
             return
         applied = meet(dict(report.applied) for report in reports)
         vector: dict[int, int] = {}

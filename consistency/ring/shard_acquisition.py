@@ -111,7 +111,7 @@ class ShardAcquisition:
         if not self._context.data.refill:
             return
         ring = placement.ring if placement else Ring(0, ())
-        if self._context.host_id not in (*ring.hosts, *(ring.before or ())):
+        if self._context.host_id not in ring.holders:
             self._end_refill()
         if placement is not None:
             self.on_ring(placement)
@@ -160,8 +160,7 @@ class ShardAcquisition:
 
     def _all_members(self, ring: Ring) -> frozenset[str]:
         """Return the other hosts that may make updates or own data."""
-        hosts = self._context.members.union(ring.hosts, ring.before or ())
-        return hosts - {self._context.host_id}
+        return (self._context.members | ring.holders) - {self._context.host_id}
 
     def on_rescanned(self, peer: str, epoch: int, orphans: ByMember, refill: str) -> None:
         """Note that `peer` has pushed its log again under the ring of `epoch`.

@@ -125,7 +125,7 @@ class ShardRelease:
     def _placement(self) -> Placement | None:
         """Return the placement if the ring is stable and not empty."""
         placement = self._context.placement
-        if placement is None or placement.ring.before is not None or not placement.ring.hosts:
+        if placement is None or placement.ring.is_moving or not placement.ring.hosts:
             return None
         return placement
 

@@ -193,7 +193,7 @@ class StoreContext(ReplicaHooks):
         """Return the vector of updates that every owner has on disk."""
         replica = self.replica
         ring = self.replica.ring
-        if ring is None or ring.before is not None:
+        if ring is None or ring.is_moving:
             return {}
         hosts = {*ring.hosts, *replica.others()}
         return replica.progress.stable(self.host_id, hosts, ring.epoch)
@@ -316,7 +316,7 @@ class StoreContext(ReplicaHooks):
             if not self.ready(partition, replicas) or self.unheard(partition, replicas):
                 return False
         former = ring.hosts if ring.before is None else ring.before
-        return len({*ring.hosts, *former}) <= replicas and self.host_id in former
+        return len(ring.holders) <= replicas and self.host_id in former
 
     def homes(self, partition: int, replicas: int) -> tuple[str, ...]:
         """Return the hosts that have a complete copy of a partition.

@@ -70,7 +70,7 @@ class TombstoneCollector:
         until = plane.until(TIMEOUT_S)
         others = replica.others()
         heads, ring = await heads_of(plane, others, until), replica.ring
-        if heads is None or ring is None or ring.before is not None:
+        if heads is None or ring is None or ring.is_moving:
             return False
         for report in map(replica.progress.reports.get, others):
             if report is None or report.epoch != ring.epoch:
