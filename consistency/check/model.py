@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import repeat
 from typing import NamedTuple, Protocol
 
 from quorate.consistency.check.history import Operation
@@ -26,13 +27,9 @@ class Compiled(NamedTuple):
     """As in `Call`, where the model can tell."""
 
     def calls(self) -> list[Call]:
-        nothing = [None] * len(self.codes)
-        needs = self.needs or nothing
-        gives = self.gives or nothing
-        return [
-            Call(op.invoked, op.ended, self.codes[i], self.reads[i], needs[i], gives[i])
-            for i, op in enumerate(self.operations)
-        ]
+        columns = self.codes, self.reads, self.needs or repeat(None), self.gives or repeat(None)
+        rows = zip(self.operations, *columns, strict=False)
+        return [Call(op.invoked, op.ended, *rest) for op, *rest in rows]
 
     def search(self, steps_max: int) -> Search:
         """Search for a linearization of the operations."""

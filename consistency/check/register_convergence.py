@@ -88,16 +88,16 @@ def check_feed(
     A `conflicts` operation returns the lost values of its key, or [key, value] pairs if it has no
     key.
     """
-    reported: set[Hashable] = set()
+    explained: set[Hashable] = set()
     for op in feeds:
         if op.key == key:
-            reported |= set(map(freeze, elements(op)))
+            explained |= set(map(freeze, elements(op)))
         elif op.key is None:
             wanted = "a feed without a key must return [key, value] pairs"
             pairs = [pair(op, item, wanted) for item in elements(op)]
-            reported |= {freeze(lost) for its_key, lost in pairs if its_key == key}
-    kept = {freeze(read.result) for read in finals}
-    writes = [op for op in updates if op.outcome != "fail"]
+            explained |= {freeze(lost) for its_key, lost in pairs if its_key == key}
+    explained |= {freeze(read.result) for read in finals}
+    writes, _ = _written(updates)
     return [
         Anomaly(
             "missing-conflict",
@@ -107,6 +107,6 @@ def check_feed(
         for op in writes
         if finals
         and op.outcome == "ok"
-        and freeze(op.value) not in kept | reported
+        and freeze(op.value) not in explained
         and _alive(op, writes)
     ]

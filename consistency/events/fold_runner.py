@@ -6,6 +6,7 @@ The result always equals a fold of all events. A missing or unreadable snapshot 
 from __future__ import annotations
 
 from contextlib import aclosing, suppress
+from dataclasses import dataclass
 from typing import Any
 
 from quorate.consistency.events import snapshot_policy
@@ -21,16 +22,16 @@ from quorate.core.errors import QuorateError, Unavailable, Unreadable
 from quorate.core.values import codec
 
 
+@dataclass(eq=False, repr=False)
 class FoldRunner:
     """The rebuilds of one log on one host."""
 
-    def __init__(
-        self, storage: LogStorage, keys: Keys, reading: LogReader, every_events: int
-    ) -> None:
-        self._storage = storage
-        self._keys = keys
-        self._reading = reading
-        self._every = every_events
+    storage: LogStorage
+    keys: Keys
+    reading: LogReader
+    every_events: int
+
+    def __post_init__(self) -> None:
         names = ("folded", "unreadable", "snapshots_used", "snapshots_made", "snapshots_not_kept")
         self.counts = dict.fromkeys(names, 0)
 
@@ -56,11 +57,11 @@ class FoldRunner:
         state = codec.decode_value(base.state if base else start)
         self.counts["snapshots_used"] += base is not None
         folded = 0
-        due = self._every
+        due = self.every_events
         last = None
         made = list[Snapshot]()
         may_save = fold_id is not None
-        async with aclosing(self._reading.walk(dict(version), target, how)) as walk:
+        async with aclosing(self.reading.walk(dict(version), target, how)) as walk:
             async for event, counts in walk:
                 if counts and isinstance(event.value, Unreadable):
                     may_save = self._leave_out(event)
@@ -71,10 +72,10 @@ class FoldRunner:
                 self.counts["folded"] += 1
                 folded += 1
                 if folded >= due and may_save:
-                    due = snapshot_policy.next_due(folded, self._every)
+                    due = snapshot_policy.next_due(folded, self.every_events)
                     made += self._snapshot(version, event, state)
                     last = None
-        if last and may_save and folded >= self._every:
+        if last and may_save and folded >= self.every_events:
             made += self._snapshot(version, last, state)
         if fold_id:
             await self._keep(fold_id, kept, made[-snapshot_policy.SLOTS :])
@@ -86,7 +87,7 @@ class FoldRunner:
         A later version of this host may be able to read the event.
         """
         self.counts["unreadable"] += 1
-        self._storage.on_problem(
+        self.storage.on_problem(
             f"log {event.log!r}: event {event.number} of strand {event.strand!r} is unreadable "
             f"and was skipped in a rebuild: {event.value}"
         )
@@ -100,9 +101,9 @@ class FoldRunner:
     async def _snapshots(self, fold_id: str, how: EventReadOptions) -> list[Snapshot | None]:
         rows: list[Any] = [None] * snapshot_policy.SLOTS
         for slot in range(snapshot_policy.SLOTS):
-            key = self._keys.snapshot(fold_id, slot)
+            key = self.keys.snapshot(fold_id, slot)
             with suppress(Unavailable):  # the events may be available without the key's owners
-                rows[slot] = await self._storage.fetch(key, "local", None, how.timeout)
+                rows[slot] = await self.storage.fetch(key, "local", None, how.timeout)
         return list(map(snapshot_policy.from_row, rows))
 
     async def _best(
@@ -112,14 +113,14 @@ class FoldRunner:
         for one in sorted(filter(None, kept), key=lambda one: -one.events):
             if not await self._has(one.version, how):
                 continue
-            if snapshot_policy.usable(one, target, await self._reading.following(one.version, how)):
+            if snapshot_policy.usable(one, target, await self.reading.following(one.version, how)):
                 return one
         return None
 
     async def _has(self, version: Version, how: EventReadOptions) -> bool:
         """Return whether this host has a snapshot's events. Another host may have saved it."""
         for strand, number in version.items():
-            if not await self._reading.get(strand, number, how):
+            if not await self.reading.get(strand, number, how):
                 return False
         return True
 
@@ -127,9 +128,9 @@ class FoldRunner:
         for one in made:
             slot = snapshot_policy.slot_for(kept, one.events)
             kept[slot] = one
-            key = self._keys.snapshot(fold_id, slot)
+            key = self.keys.snapshot(fold_id, slot)
             with suppress(QuorateError):  # without the snapshot, the next rebuild only takes longer
-                await self._storage.put(
+                await self.storage.put(
                     key, snapshot_policy.to_row(one), {"consistency": "eventual"}
                 )
                 self.counts["snapshots_made"] += 1

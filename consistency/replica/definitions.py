@@ -74,8 +74,6 @@ class ReplicaConfig:
     flush_slice_keys: int = 100
     flush_pause_s: float = 0.01
     """The pause between two slices, unless a caller waits or `flush_keys` keys are unflushed."""
-    busy_keys: int = 2_000
-    """This many unflushed keys postpone periodic exchanges, which would hash them all."""
     cache_bytes_max: int = 128 << 20
     """The estimated memory of the unmodified key states that all stores keep together."""
     cache_keys_max: int = sys.maxsize

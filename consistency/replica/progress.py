@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from quorate.consistency.replica.states import BESIDE_LOGS, GROUP, Vector, joined, meet
-from quorate.consistency.versions.vectors import beyond
+from quorate.consistency.versions.vectors import beyond, covers
 
 
 @dataclass(slots=True)
@@ -83,14 +83,9 @@ class ReplicationProgress:
                 self.applied[actor] = moved[actor] = seq
         return moved
 
-    def covers(self, vector: Mapping[int, int]) -> bool:
-        """Whether everything in `vector` is on this disk."""
-        applied = self.applied
-        return all(applied.get(actor, 0) >= seq for actor, seq in vector.items())
-
     def _has_caught_up(self, report: Report) -> bool:
         """Whether this host has the peer's updates, and the strong writes that they may delete."""
-        return self.covers(report.heads) and self.strong_index() >= report.strong_index
+        return covers(self.applied, report.heads) and self.strong_index() >= report.strong_index
 
     def on_report(self, host: str, report: Report) -> None:
         """Replace a peer's report.

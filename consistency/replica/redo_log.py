@@ -128,21 +128,18 @@ class RedoLog:
 
     # --- writing ----------------------------------------------------------------------------------
 
-    def append(self, body: bytes) -> int:
-        """Add a received record to the current group, and return its position."""
-        position = self._append(body)
-        self._foreign.append(position)
-        return position
+    def append(self, body: bytes) -> None:
+        """Add a received record to the current group."""
+        self._foreign.append(self._append(body))
 
-    def append_own(self, body: bytes, actor: int, prev: int, upto: int) -> int:
-        """Add a local batch to the current group, and return its position."""
+    def append_own(self, body: bytes, actor: int, prev: int, upto: int) -> None:
+        """Add a local batch to the current group."""
         position = self._append(body)
         self._fresh[position] = body
         self._fresh_bytes += len(body)
         while self._fresh_bytes > FRESH_BYTES_MAX and len(self._fresh) > 1:
             self._forget_fresh(next(iter(self._fresh)))
         self.found_own(position, actor, prev, upto, len(body))
-        return position
 
     def _forget_fresh(self, position: int) -> None:
         if (body := self._fresh.pop(position, None)) is not None:

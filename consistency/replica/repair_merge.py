@@ -25,7 +25,7 @@ from quorate.consistency.replica.states import (
     vector_from,
 )
 from quorate.consistency.versions.hlc import ClockAhead
-from quorate.consistency.versions.vectors import beyond
+from quorate.consistency.versions.vectors import beyond, covers
 from quorate.core.errors import UsageError
 from quorate.core.structures.shapes import as_list
 from quorate.core.values.codec import Malformed
@@ -131,7 +131,8 @@ class ExchangeStates:
         With an outdated ring it may not: peers already leave out the keys that it no longer owns.
         """
         progress = self.replica.progress
-        return self.replica.key_owners.epoch >= progress.newest_epoch and progress.covers(cut)
+        is_current = self.replica.key_owners.epoch >= progress.newest_epoch
+        return is_current and covers(progress.applied, cut)
 
     def _cut_of(self, gone: list[tuple[str, str]]) -> Vector:
         """Return the part of this host's cut that is valid for all of these keys."""

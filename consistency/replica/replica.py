@@ -27,9 +27,12 @@ from quorate.consistency.replica.redo_log import LOG_TABLES
 from quorate.consistency.replica.repair_merge import GONE
 from quorate.consistency.replica.states import KeyState, Vector
 from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, Placement, Ring
+from quorate.consistency.versions.vectors import covers
 from quorate.core.errors import ConfigError, Unavailable
 
 NOBODY: frozenset[int] = frozenset()
+BUSY_KEYS = 2_000
+"""This many unflushed keys postpone periodic exchanges, which would hash them all."""
 ABSENT = b"absent"
 LEAVING = "this host is leaving and has handed its keys over: ask another host; nothing was written"
 
@@ -157,7 +160,7 @@ class StoreReplica(ReplicaComponents):
 
         If not, the writers are asked to lift their limit on progress notices to this host.
         """
-        covered = self.progress.covers(vector)
+        covered = covers(self.progress.applied, vector)
         if not covered and not self.key_owners.everywhere:
             self._hurry_writers(vector)
         return covered
@@ -317,7 +320,7 @@ class StoreReplica(ReplicaComponents):
     @property
     def busy(self) -> bool:
         """Whether so much is unflushed that periodic exchanges should be postponed."""
-        return self.key_states.unsettled_keys >= self.config.busy_keys
+        return self.key_states.unsettled_keys >= BUSY_KEYS
 
     def buried(self) -> Vector:
         """Return the highest known sequence number of each lost actor that this host lags on.

@@ -238,7 +238,7 @@ def _lacks(
     if made := context.data.unpushed_key(host):
         return f"the last update made here of store {made[0]!r}, key {made[1]!r}"
     if stray := _stray(context, placement, release, host):
-        return f"store {stray[0]!r}, key {stray[1]!r}"
+        return stray
     return (
         "the updates that this host has not yet written to disk"
         if context.data.unpushed(host)
@@ -248,8 +248,8 @@ def _lacks(
 
 def _stray(
     context: RingContext, placement: Placement, release: ShardRelease, host: str
-) -> tuple[str, str] | None:
-    """Return (store, key) of the first local key that `host` has yet to take over."""
+) -> str | None:
+    """Name the first local key that `host` has yet to take over."""
     for store, replicas in context.data.stores().items():
         if placement.ring.is_moving:
             lacking = placement.gained(host, replicas)
@@ -260,5 +260,6 @@ def _stray(
         tree = context.data.tree(store)
         for partition in sorted(lacking):
             if buckets := tree.used_buckets(partition):
-                return store, min(key for key, _ in context.data.bucket(store, buckets[0]))
+                key, _ = min(context.data.bucket(store, buckets[0]))
+                return f"store {store!r}, key {key!r}"
     return None

@@ -28,7 +28,7 @@ from quorate.core.errors import (
     WrongType,
 )
 
-EVERYTHING_SEEN = Past({})
+NO_PAST = Past({})
 
 Among = Sequence[bytes] | None
 """The only elements of a set that a read needs, or `EXACT` and the arguments of `Crdt.value_for`.
@@ -46,7 +46,7 @@ class UpdateRequest(NamedTuple):
     durable: bool = True
     on_partition: OnPartition = "continue"
     replicas: int | None = None
-    past: Past = EVERYTHING_SEEN
+    past: Past = NO_PAST
     """The updates that the writing host must have before it makes this one."""
     request_id: str = ""
     retry: Retry | None = None

@@ -13,11 +13,11 @@ from typing import NamedTuple
 
 from quorate.consistency.replica.definitions import check_key
 from quorate.consistency.replica.states import RegisterEntry, RegisterState
-from quorate.consistency.store.keyspace import Keyspace
+from quorate.consistency.store.keyspace import NO_PAST, Keyspace
 from quorate.consistency.store.levels import STRONG_READ_LEVELS, Bounded, OnPartition, ReadLevel
 from quorate.consistency.store.options import ReadOptions
 from quorate.consistency.store.owner_choice import first_answer, wait_for_answer
-from quorate.consistency.store.rpc import NO_PAST, StoreRpc
+from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.session_repair import heads_of, probe, refuse_after_loss
 from quorate.consistency.store.strong_reads import StrongReads

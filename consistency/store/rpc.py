@@ -21,7 +21,7 @@ from quorate.consistency.replica.states import vector_from
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.forwarded_writes import ForwardedWrite
 from quorate.consistency.store.key_versions import KeyVersion, version_of
-from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
+from quorate.consistency.store.keyspace import NO_PAST, Keyspace, UpdateRequest
 from quorate.consistency.store.large_messages import REST, LargeMessages, is_long
 from quorate.consistency.store.levels import UPDATE_LEVELS, Bounded, ReadLevel
 from quorate.consistency.store.owner_choice import answering_owner, wait_for_answer
@@ -57,7 +57,6 @@ VERSION = "store.version"
 LONG = "store.long"
 """Wraps another method whose arguments are so large that they must be fetched in chunks."""
 METHODS = (READ, WRITE, FETCH, KEYS, VERSION)
-NO_PAST = Past({})
 VERSION_TIMEOUT_S = 1.0
 GATHER_ATTEMPT_S = 2.0
 """After this time an owner is asked again, unless its link is found to be down."""

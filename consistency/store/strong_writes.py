@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store import adoption
-from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
-from quorate.consistency.store.rpc import NO_PAST, StoreRpc
+from quorate.consistency.store.keyspace import NO_PAST, Keyspace, UpdateRequest
+from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View
 from quorate.consistency.strong_plane import (

@@ -13,8 +13,7 @@ from typing import Final, NamedTuple, Protocol
 
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.store.context import StoreContext
-from quorate.consistency.store.keyspace import Keyspace
-from quorate.consistency.store.rpc import NO_PAST
+from quorate.consistency.store.keyspace import NO_PAST, Keyspace
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View
 from quorate.core.errors import Unavailable

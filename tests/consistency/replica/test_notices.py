@@ -10,6 +10,7 @@ import pytest
 from quorate.consistency.replica import batches, outgoing, recipients
 from quorate.consistency.replica.definitions import ReplicaConfig, StoreDef
 from quorate.consistency.ring.placement import Ring
+from quorate.consistency.versions.vectors import covers
 from tests.consistency.replica.replica_tools import ReplicaCluster
 
 SLOW = ReplicaConfig(notices_per_s=4, notices_burst=1)
@@ -86,17 +87,17 @@ def test_a_host_that_waits_gets_its_notices_at_once(how: str) -> None:
     write(town, ["k"] * 5)
     town.pass_time(0.01)
     past = {writer.actor: writer.head}
-    reader = next(p.replica for p in town.places.values() if not p.replica.progress.covers(past))
+    reader = next(p.replica for p in town.places.values() if not covers(p.replica.applied, past))
     if how == "probe":
         reader.probe()
     else:
         assert not any(reader.covers(past) for _ in range(10))
         assert sum(sent["k"] == "probe" for _, _, sent in town.sent) == 1
     town.pass_time(0.01)
-    assert reader.progress.covers(past)
+    assert covers(reader.applied, past)
     write(town, ["k"])
     town.pass_time(0.01)
-    assert reader.progress.covers({writer.actor: writer.head})
+    assert covers(reader.applied, {writer.actor: writer.head})
 
 
 def test_a_notice_does_not_skip_the_updates_of_a_new_owner() -> None:
