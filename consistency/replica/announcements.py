@@ -41,7 +41,7 @@ class Announcements:
         self._used = dict[int, None].fromkeys(own + (codec.loads(heard) if heard else []))
         """The stores that have had keys on any host. The list only grows."""
         self._sent_stores: dict[str, int] = {}
-        """By peer, how many of `_used_stores` it has been sent since the last `hello`."""
+        """By peer, how many of `_used` it has been sent since the last `hello`."""
         self._greeted: set[str] = set()
 
     def on_first_key(self, store: str) -> None:

@@ -86,6 +86,10 @@ class RingContext:
     def now(self) -> float:
         return self.clock.monotonic()
 
+    def on_report(self, report: Report) -> None:
+        """Record an exchange that has ended."""
+        self.reports.append(report)
+
     def numbers_of_replicas(self) -> frozenset[int]:
         """Return the replica counts of all local stores, and the default count."""
         return frozenset(self.data.stores().values()) | {REPLICAS_DEFAULT}
@@ -160,7 +164,7 @@ class _PeerSync:
         (parts, stores), *rest = groups
 
         def ended(report: Report) -> None:
-            self.context.reports.append(report)
+            self.context.on_report(report)
             self._reports.append(report)
             self._others.update(report.others)
             if report.complete and self.context.running:

@@ -187,7 +187,7 @@ class ShardRelease:
 
         def done(report: Report) -> None:
             self._running = False
-            self._context.reports.append(report)
+            self._context.on_report(report)
             if not report.complete:
                 self._backoff.on_failed(peer)
                 return
