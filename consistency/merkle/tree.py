@@ -87,11 +87,6 @@ class BucketTree:
 
     # --- queries ----------------------------------------------------------------------------------
 
-    def root(self) -> int:
-        """The digest of everything; 0 when there is nothing."""
-        self._freshen()
-        return self._levels[0][0]
-
     def root_of(self, partitions: Iterable[int]) -> int:
         """One digest of these partitions alone, in any order; 0 when there is nothing in them."""
         self._freshen()

@@ -67,7 +67,7 @@ class Worker:
             keys=[key for key in replica.keys(STORE) if "/" in key],
             likes=await self.store.pn_counter("likes").value(),
             tags=await self.store.or_set("tags").value(),
-            root=replica.tree(STORE).root(),
+            root=replica.tree(STORE).level(0)[0],
             actor=replica.actor,
         )
 

@@ -72,7 +72,11 @@ def exchange(monkeypatch, shape, writers):
     for host in "ab":
         town[host].replica.settle()
     for name in names:
-        assert town["a"].replica.tree(name).root() == town["b"].replica.tree(name).root() != 0
+        assert (
+            town["a"].replica.tree(name).level(0)[0]
+            == town["b"].replica.tree(name).level(0)[0]
+            != 0
+        )
     return most, total
 
 

@@ -194,11 +194,11 @@ PUSH = {"o": "push", "store": "s", "states": [["k", b"\x01"]], "gone": [], "cut"
 def test_malformed_requests_are_refused_counted_and_change_nothing(message: Any) -> None:
     pair = Pair()
     pair.fill(20)
-    before = pair.a.tree("s").root()
+    before = pair.a.tree("s").level(0)[0]
     with pytest.raises(UsageError):
         pair.exchanges["a"].on_message("b", {"type": "st", "k": "ae", "s": 1, "n": 1, **message})
     assert pair.exchanges["a"].statistics()["malformed"] == 1
-    assert pair.a.tree("s").root() == before and not pair.network.messages
+    assert pair.a.tree("s").level(0)[0] == before and not pair.network.messages
 
 
 @pytest.mark.parametrize(

@@ -40,7 +40,7 @@ def test_the_order_of_changes_and_the_moments_of_looking_do_not_matter(
     for bucket, digest in toggles:
         checked_at.toggle(bucket, digest)
         if data.draw(st.booleans()):
-            checked_at.root()
+            checked_at.level(0)[0]
     shuffled = list(toggles)
     rng.shuffle(shuffled)
     other = tree_of(shuffled)
@@ -52,7 +52,7 @@ def test_the_order_of_changes_and_the_moments_of_looking_do_not_matter(
 @given(TOGGLES)
 def test_adding_and_removing_a_key_restores_the_tree(toggles: list[tuple[int, int]]) -> None:
     tree = tree_of(toggles + toggles)
-    assert tree.root() == 0 and not any(tree.level(4))
+    assert tree.level(0)[0] == 0 and not any(tree.level(4))
     assert not any(list(tree.used_buckets(partition)) for partition in range(256))
 
 
@@ -72,13 +72,13 @@ def test_a_change_shows_on_its_own_path_and_nowhere_else() -> None:
 
 def test_a_subset_of_partitions_has_a_digest_of_its_own() -> None:
     one, other = tree_of([(0x0101, 5), (0x7000, 6)]), tree_of([(0x0101, 5)])
-    assert one.root() != other.root()
+    assert one.level(0)[0] != other.level(0)[0]
     assert one.root_of([1, 2, 3]) == other.root_of((3, 2, 1)) != 0
     assert one.root_of([0x70]) != 0 == other.root_of([0x70])
 
 
 def test_two_keys_that_swap_buckets_do_not_cancel_out() -> None:
-    assert tree_of([(1, 5), (2, 6)]).root() != tree_of([(1, 6), (2, 5)]).root()
+    assert tree_of([(1, 5), (2, 6)]).level(0)[0] != tree_of([(1, 6), (2, 5)]).level(0)[0]
 
 
 def test_pages_are_kept_when_changed_and_come_back_equal() -> None:
@@ -92,7 +92,7 @@ def test_pages_are_kept_when_changed_and_come_back_equal() -> None:
         data = tree.page(page)
         assert len(data) == PAGE_BYTES
         again.load_page(page, data)
-    assert again.root() == tree.root() and again.take_unsaved() == []
+    assert again.level(0)[0] == tree.level(0)[0] and again.take_unsaved() == []
 
 
 @pytest.mark.parametrize(("page", "data"), [(256, bytes(PAGE_BYTES)), (0, bytes(8)), (-1, b"")])
@@ -112,6 +112,6 @@ def test_digests_are_the_same_on_every_machine() -> None:
     assert key_digest(b"a", b"bc") != key_digest(b"ab", b"c")
     assert pack([1, 2**63]) == bytes([1] + 14 * [0] + [128])
     assert unpack(pack([3, 4])).tolist() == [3, 4]
-    assert tree_of([(0, 1), (65_535, 2)]).root() == 15327116501064470332
+    assert tree_of([(0, 1), (65_535, 2)]).level(0)[0] == 15327116501064470332
     with pytest.raises(UsageError):
         unpack(b"1234567")

@@ -247,5 +247,5 @@ class ReplicaCluster:
         roots: set[int] = set()
         for place in self.places.values():
             place.replica.settle()
-            roots.add(place.replica.tree(store).root())
+            roots.add(place.replica.tree(store).level(0)[0])
         return roots

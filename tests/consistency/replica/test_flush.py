@@ -30,10 +30,10 @@ def test_the_tree_is_in_step_while_a_flush_runs(tmp_path: Path) -> None:
     """An exchange compares it and then believes that it has all that the other side has."""
     opened, outcomes = in_a_flush(tmp_path)
     opened.replica.settle()
-    found = opened.replica.tree("s").root()
+    found = opened.replica.tree("s").level(0)[0]
     opened.owner.run_until(lambda: bool(outcomes))
     opened.replica.settle()
-    assert outcomes == [None] and opened.replica.tree("s").root() == found
+    assert outcomes == [None] and opened.replica.tree("s").level(0)[0] == found
     opened.close()
 
 
