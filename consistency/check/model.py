@@ -27,9 +27,12 @@ class Compiled(NamedTuple):
     """As in `Call`, where the model can tell."""
 
     def calls(self) -> list[Call]:
-        columns = self.codes, self.reads, self.needs or repeat(None), self.gives or repeat(None)
-        rows = zip(self.operations, *columns, strict=False)
-        return [Call(op.invoked, op.ended, *rest) for op, *rest in rows]
+        needs, gives = self.needs or repeat(None), self.gives or repeat(None)
+        rows = zip(self.operations, self.codes, self.reads, needs, gives, strict=False)
+        return [
+            Call(op.invoked, op.ended, code, pure, needed, given)
+            for op, code, pure, needed, given in rows
+        ]
 
     def search(self, steps_max: int) -> Search:
         """Search for a linearization of the operations."""
