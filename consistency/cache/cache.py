@@ -163,7 +163,7 @@ class Cache(PublicApi):
             self.options.stale_s if stale is None else stale,
             self.options.error_ttl_s if error_ttl is None else error_ttl,
             cache_options.dependencies(depends_on),
-            reader.again if reader is not None and reader.converts else None,
+            reader.again if reader and reader.converts else None,
         )
         self._stores.remember(plan.depends_on)
         seconds = self._group.seconds(timeout)
@@ -216,16 +216,15 @@ class Cache(PublicApi):
         lookup = self._reader.lookup(machine, cache_options.check_key(key))
         entry = lookup.entry
         if (
-            entry is None
-            or entry.failed
-            or self._reader.verdict(machine, key, lookup) != "fresh"
-            or await self._is_outdated(entry)
+            entry
+            and not entry.failed
+            and self._reader.verdict(machine, key, lookup) == "fresh"
+            and not await self._is_outdated(entry)
         ):
-            return own_copy(default)
-        self._index.touch(key)
-        self._counts["hits"] += 1
-        with suppress(codec.Malformed):  # written by another version: treat it as a miss
-            return codec.decode_value(entry.value)
+            self._index.touch(key)
+            self._counts["hits"] += 1
+            with suppress(codec.Malformed):  # written by another version: treat it as a miss
+                return codec.decode_value(entry.value)
         return own_copy(default)
 
     async def invalidate(self, key: str, **change: Unpack[WriteKeywords]) -> Applied:
@@ -269,7 +268,8 @@ class Cache(PublicApi):
                 while more:
                     command = commands.delete_prefix(prefix, self._ns)
                     _, _, answer = await self._group.propose(command, 64, timeout)
-                    more, outcome.may_be_applied = bool(answer[2]), True
+                    more = bool(answer[2])
+                    outcome.may_be_applied = True
         self._counts["invalidated"] += 1
 
     # --- look-ups ---------------------------------------------------------------------------------
@@ -305,7 +305,7 @@ class Cache(PublicApi):
                     return self._serve(key, lookup.entry, plan)
             self._counts["misses"] += not missed
             missed = True
-            if lookup.flight is not None and not self._is_orphan(lookup.flight):
+            if lookup.flight and not self._is_orphan(lookup.flight):
                 self._counts["waited"] += 1
                 landed = await self._watcher.landing(key, lookup.flight_revision)
                 if landed is not None and not await self._is_outdated(landed):
@@ -365,9 +365,7 @@ class Cache(PublicApi):
 
     def _refresh(self, key: str, fn: Compute, plan: Plan, lookup: CacheLookup) -> None:
         """Refresh an expired value in the background, unless a computation is already running."""
-        if key in self._refreshing or (
-            lookup.flight is not None and not self._is_orphan(lookup.flight)
-        ):
+        if key in self._refreshing or (lookup.flight and not self._is_orphan(lookup.flight)):
             return
 
         async def refresh() -> None:
@@ -379,8 +377,7 @@ class Cache(PublicApi):
             finally:
                 del self._refreshing[key]
 
-        task = self._group.own_loop.create_task(refresh(), f"refresh {key}")
-        self._refreshing[key] = task
+        self._refreshing[key] = self._group.own_loop.create_task(refresh(), f"refresh {key}")
 
     # --- time and shutdown ------------------------------------------------------------------------
 

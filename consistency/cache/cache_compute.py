@@ -7,6 +7,7 @@ is removed or queued for removal. Other callers therefore never wait for a dead 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from inspect import isawaitable
 from typing import Any, NamedTuple
@@ -79,7 +80,8 @@ class CacheComputations:
                     key, flight, lease, lookup=lookup, depends_on=seen
                 )
             except StorageFull:
-                started, is_full = None, True
+                started = None
+                is_full = True
             finally:
                 begun()
             if started is None or not started.held:
@@ -127,14 +129,12 @@ class CacheComputations:
             raise
         finally:
             lease.no_longer(on_lost)
-            lost = await scope.leave(raised)
-            if lost is not None:
+            if lost := await scope.leave(raised):
                 raise lost from None
 
     def _encoded(self, value: Any) -> bytes:
         encoded = codec.encode_value(value)
-        if len(encoded) > self.options.value_bytes_max:
-            most = self.options.value_bytes_max
+        if len(encoded) > (most := self.options.value_bytes_max):
             raise LimitExceeded(f"the value has {len(encoded)} bytes; the limit is {most}")
         return encoded
 
@@ -148,19 +148,18 @@ class CacheComputations:
         failed: bool = False,
     ) -> Entry:
         lifetime_s = ttl_s * (1 - self.options.jitter_ratio * self.group.rng.random())
-        at_ms, ttl_ms = self.reader.now_ms(), max(1, int(lifetime_s * 1000))
+        at_ms = self.reader.now_ms()
+        ttl_ms = max(1, int(lifetime_s * 1000))
         host = self.group.host_id
         return Entry(encoded, failed, at_ms, ttl_ms, int(stale_s * 1000), host, tuple(seen))
 
     async def _land(self, key: str, started: Applied, entry: Entry) -> bool:
         """Try to store the entry. Return whether the computation's record is certainly removed."""
-        try:
-            done = await self.commands.land(key, started.revision, entry)
-        except Unavailable:
-            self.counts["not_kept"] += 1
-            return False
-        self.counts["not_kept"] += not done.held
-        return done.held
+        is_kept = False
+        with suppress(Unavailable):
+            is_kept = (await self.commands.land(key, started.revision, entry)).held
+        self.counts["not_kept"] += not is_kept
+        return is_kept
 
     async def _tell_failure(
         self,

@@ -46,20 +46,20 @@ class CacheReader:
     now_ms: Callable[[], int]
     opened_at: Callable[[], int]
 
-    def __post_init__(self) -> None:
-        self.outdated = 0
+    outdated: int = 0
 
     def lookup(self, machine: Machine, key: str) -> CacheLookup:
-        entry_row = machine.kv_get(ENTRY_MARK + key, self.namespace)
-        flight_row = machine.kv_get(FLIGHT_MARK + key, self.namespace)
-        entry = None if entry_row is None else records.decode_bytes(entry_row.value)
-        flight = None if flight_row is None else records.decode_bytes(flight_row.value)
         return CacheLookup(
-            entry if isinstance(entry, Entry) else None,
-            0 if entry_row is None else entry_row.mod_revision,
-            flight if isinstance(flight, Flight) else None,
-            0 if flight_row is None else flight_row.mod_revision,
+            *self._record(machine, ENTRY_MARK + key, Entry),
+            *self._record(machine, FLIGHT_MARK + key, Flight),
         )
+
+    def _record[R](self, machine: Machine, key: str, kind: type[R]) -> tuple[R | None, int]:
+        """Return the record of a key, if it is of that kind, and the key's revision."""
+        if (row := machine.kv_get(key, self.namespace)) is None:
+            return None, 0
+        record = records.decode_bytes(row.value)
+        return record if isinstance(record, kind) else None, row.mod_revision
 
     def verdict(self, machine: Machine, key: str, lookup: CacheLookup) -> Verdict:
         entry = lookup.entry
@@ -76,7 +76,7 @@ class CacheReader:
     def age_s(self, key: str, entry: Entry, revision: int) -> float:
         """Return the entry's age in seconds. `index.py` explains which clock is used."""
         known = self.index.get(key)
-        if known is not None and known.revision == revision:
+        if known and known.revision == revision:
             return self.clock.monotonic() - known.born_at
         if revision > self.opened_at():
             return 0.0  # just written; the watch has not delivered it yet
@@ -97,4 +97,4 @@ class CacheReader:
 
 def _revision(machine: Machine, key: DependencyKey | DependencyVersion) -> int:
     row = machine.kv_get_or_tombstone(key.key, key.namespace)
-    return 0 if row is None else row.mod_revision
+    return row.mod_revision if row else 0

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from quorate.consistency.cache.options import DependencyKey, StoreLike
 from quorate.consistency.cache.records import DependencyVersion
 from quorate.consistency.store.key_versions import KeyVersion
+from quorate.consistency.versions.vectors import covers
 from quorate.core.machine.write_batch import STORE_PREFIX
 
 AskOwners = Callable[[str, str], Awaitable[list[KeyVersion] | None]]
@@ -62,10 +63,9 @@ class StoreKeyDependencies:
     async def _versions(self, namespace: str, key: str) -> list[KeyVersion]:
         if not namespace.startswith(STORE_PREFIX):
             return []
-        if self._ask_owners is not None:
-            found = await self._ask_owners(namespace.removeprefix(STORE_PREFIX), key)
-            if found is not None:
-                return found
+        name = namespace.removeprefix(STORE_PREFIX)
+        if self._ask_owners and (found := await self._ask_owners(name, key)) is not None:
+            return found
         if (store := self._given.get(namespace)) is None:
             return []
         seen = dict(store.versions_seen(key))
@@ -75,4 +75,4 @@ class StoreKeyDependencies:
 def _differs(version: KeyVersion, snapshot: dict[int, int]) -> bool:
     if not version.context:
         return bool(snapshot)  # the key was deleted, and its tombstone has been collected
-    return any(seq > snapshot.get(actor, 0) for actor, seq in version.updates.items())
+    return not covers(snapshot, version.updates)

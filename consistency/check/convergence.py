@@ -17,12 +17,12 @@ of an element that its host had already returned. For counters, see `sets_and_co
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.check import sets_and_counters
-from quorate.consistency.check.history import History, Key, Operation
+from quorate.consistency.check.history import NEVER, History, Key, Operation
 from quorate.consistency.check.register_convergence import (
     check_feed,
     check_register,
@@ -30,7 +30,6 @@ from quorate.consistency.check.register_convergence import (
     saw,
 )
 from quorate.consistency.check.sets_and_counters import elements
-from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.validation import malformed
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
@@ -38,7 +37,7 @@ from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 ADDS = ("add", "insert", "append")
 COUNTS = ("increment", "decrement")
 UPDATES = (*ADDS, "remove", *COUNTS, "write", "assign", "enable", "disable", "update")
-READS = ("read", "final", "digest", "conflicts")
+KNOWN = (*UPDATES, "read", "final", "digest", "conflicts")
 
 
 @dataclass(slots=True)
@@ -91,10 +90,8 @@ def _collect(history: History) -> tuple[dict[Key, KeyHistory], list[Operation]]:
     keys: dict[Key, KeyHistory] = {}
     feeds: list[Operation] = []
     for op in history.operations:
-        if op.f not in UPDATES and op.f not in READS:
-            raise malformed(
-                op, f"the crdt model supports {', '.join((*UPDATES, *READS))}, not {op.f!r}"
-            )
+        if op.f not in KNOWN:
+            raise malformed(op, f"the crdt model supports {', '.join(KNOWN)}, not {op.f!r}")
         one = keys.setdefault(op.key, KeyHistory(op.key))
         if op.f in UPDATES:
             one.updates.append(op)
@@ -112,22 +109,19 @@ def _collect(history: History) -> tuple[dict[Key, KeyHistory], list[Operation]]:
 
 def _diverged(one: KeyHistory) -> Iterator[Anomaly]:
     """Compare the replicas. Sets and siblings are compared regardless of order."""
-    unordered = bool(one.words & {"add", "remove", "assign"}) and not one.words & {
-        "insert",
-        "append",
-    }
+    is_sequence = one.words & {"insert", "append"}
+    unordered = not is_sequence and not one.words.isdisjoint(("add", "remove", "assign"))
     for reads in (one.finals, one.digests):
         for read in reads[1:]:
             if not _same(reads[0].result, read.result, unordered=unordered):
-                text = f"{cite(reads[0])} and {cite(read)} differ"
+                text = f"{reads[0]} and {read} differ"
                 yield Anomaly("diverged", text, (reads[0], read))
                 break
 
 
 def _same(one: Any, other: Any, *, unordered: bool) -> bool:
-    if unordered and isinstance(one, list | tuple | set) and isinstance(other, list | tuple | set):
-        left, right = cast("list[Any]", one), cast("list[Any]", other)
-        return Counter(map(freeze, left)) == Counter(map(freeze, right))
+    if unordered and all(isinstance(value, list | tuple | set) for value in (one, other)):
+        return Counter(map(freeze, one)) == Counter(map(freeze, other))
     return freeze(one) == freeze(other)
 
 
@@ -157,45 +151,27 @@ def _collection(one: KeyHistory, *, remove_wins: bool) -> Iterator[Anomaly]:
     for read in one.finals:
         shown = Counter(map(freeze, elements(read)))
         for element, times in shown.items():
-            mine, gone = adds.get(element, []), removes.get(element, [])
-            yield from _extra(read, element, times, mine)
-            if mine and _all_removed(mine, gone, knows.certainly, remove_wins=remove_wins):
+            if element not in adds:
+                text = f"{read} shows {show(element)}, which nobody added"
+                yield Anomaly("phantom-element", text, (read,))
+                continue
+            mine = adds[element]
+            gone = removes.get(element, [])
+            if times > (1 if mine[0].f == "add" else len(mine)):
+                text = f"{read} shows {show(element)} {times} times"
+                yield Anomaly("duplicate-element", text, (*mine, read))
+            done = [op for op in gone if op.outcome == "ok"]
+            if all(any(remove_wins or knows.certainly(op, add) for op in done) for add in mine):
                 text = (
-                    f"{cite(read)} shows {show(read.result)}, though {cite(gone[-1])} had observed "
+                    f"{read} shows {show(read.result)}, though {gone[-1]} had observed "
                     f"every add of {show(mine[0].value)}"
                 )
                 yield Anomaly("resurrected-element", text, (*mine, *gone, read))
         for element, mine in adds.items():
             gone = removes.get(element, [])
-            add = None if element in shown else _survivor(mine, gone, remove_wins=remove_wins)
-            if add is not None:
-                text = f"{cite(add)} was acknowledged, and {cite(read)} does not show it"
+            if element not in shown and (add := _survivor(mine, gone, remove_wins=remove_wins)):
+                text = f"{add} was acknowledged, and {read} does not show it"
                 yield Anomaly("lost-update", text, (add, read))
-
-
-def _extra(
-    read: Operation, element: Hashable, times: int, adds: Sequence[Operation]
-) -> list[Anomaly]:
-    if not adds:
-        text = f"{cite(read)} shows {show(element)}, which nobody added"
-        return [Anomaly("phantom-element", text, (read,))]
-    if times > (1 if adds[0].f == "add" else len(adds)):
-        text = f"{cite(read)} shows {show(element)} {times} times"
-        return [Anomaly("duplicate-element", text, (*adds, read))]
-    return []
-
-
-def _all_removed(
-    adds: Sequence[Operation],
-    removes: Sequence[Operation],
-    knows: Callable[[Operation, Operation], bool],
-    *,
-    remove_wins: bool,
-) -> bool:
-    done = [op for op in removes if op.outcome == "ok"]
-    if remove_wins:
-        return bool(done)
-    return all(any(knows(remove, add) for remove in done) for add in adds)
 
 
 def _survivor(
@@ -221,22 +197,21 @@ class _Knowledge:
 
     def __init__(self, one: KeyHistory, adds: dict[Hashable, list[Operation]]) -> None:
         self._adds = adds
-        self._shown: dict[tuple[str, Hashable], int] = {}
+        self._shown: dict[tuple[str | None, Hashable], int] = {}
         """The position at which each host first returned each element."""
         for read in one.reads:
             if read.host is not None:
-                for element in {freeze(e) for e in elements(read)}:
+                for element in map(freeze, elements(read)):
                     at = (read.host, element)
-                    self._shown[at] = min(read.ended, self._shown.get(at, read.ended))
+                    self._shown[at] = min(read.ended, self._shown.get(at, NEVER))
 
     def certainly(self, remove: Operation, add: Operation) -> bool:
         if add.dot is not None and remove.versions is not None:
             return saw(remove, add)
         element = freeze(add.value)
-        if remove.host is not None and len(self._adds[element]) == 1:
-            shown = self._shown.get((remove.host, element))
-            if shown is not None and shown < remove.invoked:
-                return True
+        is_shown = self._shown.get((remove.host, element), NEVER) < remove.invoked
+        if is_shown and len(self._adds[element]) == 1:
+            return True
         if add.outcome != "ok" or add.ended > remove.invoked:
             return False
         return (remove.host is not None and remove.host == add.host) or (

@@ -10,10 +10,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
+from operator import attrgetter
 from typing import Any, Literal
 
-from quorate.consistency.check.values import Actor, Versions
+from quorate.consistency.check.values import Actor, Versions, named_versions, show
 from quorate.core.errors import QuorateError, UsageError
+from quorate.core.structures.dicts import without_empty
+from quorate.core.structures.shapes import is_dict, is_list_or_tuple
 
 Type = Literal["invoke", "ok", "fail", "unknown"]
 Outcome = Literal["ok", "fail", "unknown"]
@@ -24,6 +27,8 @@ Unit = Literal["ns", "s"]
 Witness = tuple[int, ...]
 """(term, index) of the log, or (term, index, place within the entry)."""
 
+BY_INVOCATION = attrgetter("invoked")
+"""The sort key of operations."""
 NEVER = 1 << 62
 """The end position of an operation with an unknown outcome. It is after all events."""
 
@@ -94,6 +99,10 @@ class Operation:
         """The operation's location, for messages."""
         return f"line {self.line}" if self.line else f"operation {self.id}"
 
+    def __str__(self) -> str:
+        """Name the operation and its place in the history."""
+        return f"{describe(self)!r} ({self.where})"
+
 
 @dataclass(slots=True)
 class History:
@@ -109,7 +118,7 @@ class History:
 
     def only(self, operations: Iterable[Operation]) -> History:
         """Return a history with only these operations."""
-        return History(sorted(operations, key=lambda op: op.invoked), self.unit)
+        return History(sorted(operations, key=BY_INVOCATION), self.unit)
 
 
 def pair(events: Iterable[Event]) -> History:
@@ -129,49 +138,46 @@ def pair(events: Iterable[Event]) -> History:
     open_: dict[Process, Operation] = {}
     last: Event | None = None
     for position, event in enumerate(events):
-        last = _check_time(event, last, position)
-        if event.type == "invoke":
-            running = open_.get(event.process)
-            if running is not None:
-                raise MalformedHistory(
-                    f"{_where(event, position)}: process {event.process!r} invokes "
-                    f"{event.f!r} while its {running.f!r} of {running.where} is in flight: give "
-                    f"every concurrent caller a process of its own, or record an answer first"
-                )
-            open_[event.process] = operation = _begin(event, len(history.operations), position)
-            history.operations.append(operation)
-        else:
-            _end(open_.pop(event.process, None), event, position)
+        try:
+            _check_time(event, last or event)
+            running = open_.pop(event.process, None)
+            if event.type == "invoke":
+                operation = _begin(running, event, len(history.operations), position)
+                open_[event.process] = operation
+                history.operations.append(operation)
+            else:
+                _end(running, event, position)
+        except MalformedHistory as error:
+            where = f"line {event.line}" if event.line else f"event {position + 1}"
+            raise MalformedHistory(f"{where}: {error}") from None
+        last = event
     if last is not None:
         history.unit = "s" if isinstance(last.time, float) else "ns"
     return history
 
 
-def _where(event: Event, position: int) -> str:
-    return f"line {event.line}" if event.line else f"event {position + 1}"
-
-
-def _check_time(event: Event, last: Event | None, position: int) -> Event:
-    if last is None:
-        return event
+def _check_time(event: Event, last: Event) -> None:
     if isinstance(event.time, float) != isinstance(last.time, float):
         raise MalformedHistory(
-            f"{_where(event, position)}: time {event.time} after {last.time}: integers are "
+            f"time {event.time} after {last.time}: integers are "
             f"nanoseconds and floats are seconds; use one of them in the whole history"
         )
     if event.time < last.time:
         raise MalformedHistory(
-            f"{_where(event, position)}: time goes back from {last.time} to {event.time}: record "
+            f"time goes back from {last.time} to {event.time}: record "
             f"with one monotonic clock, or sort the events of several recorders with `merge`"
         )
-    return event
 
 
-def _begin(event: Event, number: int, position: int) -> Operation:
-    if not event.f:
+def _begin(running: Operation | None, event: Event, number: int, position: int) -> Operation:
+    if running is not None:
         raise MalformedHistory(
-            f"{_where(event, position)}: an invocation needs 'f', the name of the operation"
+            f"process {event.process!r} invokes {event.f!r} while its {running.f!r} of "
+            f"{running.where} is in flight: give every concurrent caller a process of its own, or "
+            "record an answer first"
         )
+    if not event.f:
+        raise MalformedHistory("an invocation needs 'f', the name of the operation")
     return Operation(
         number,
         event.process,
@@ -193,12 +199,12 @@ def _begin(event: Event, number: int, position: int) -> Operation:
 def _end(operation: Operation | None, event: Event, position: int) -> None:
     if operation is None:
         raise MalformedHistory(
-            f"{_where(event, position)}: {event.type!r} of process {event.process!r}, which has "
+            f"{event.type!r} of process {event.process!r}, which has "
             f"nothing in flight: record its invocation before it"
         )
     if event.f not in ("", operation.f) or event.key not in (None, operation.key):
         raise MalformedHistory(
-            f"{_where(event, position)}: {event.type!r} of {event.f!r} on {event.key!r} answers "
+            f"{event.type!r} of {event.f!r} on {event.key!r} answers "
             f"{operation.f!r} on {operation.key!r} ({operation.where}): process "
             f"{event.process!r} is used by two callers"
         )
@@ -237,7 +243,7 @@ def merge(*recordings: Iterable[Event]) -> list[Event]:
         while queues:
             fronts = [queue for queue in queues.values() if queue[0].type == "invoke"]
             merged += [queue.pop(0) for queue in fronts or queues.values()]
-            queues = {process: queue for process, queue in queues.items() if queue}
+            queues = without_empty(queues)
     return merged
 
 
@@ -274,8 +280,7 @@ class Recorder:
         return iter(self.events)
 
     def _add(self, type_: Type, process: Process, **fields: Any) -> None:
-        now = self._now()
-        time: Time = int(now) if self._unit == "ns" else float(now)
+        time = (int if self._unit == "ns" else float)(self._now())
         event = Event(type_, process, time, **fields)
         self.events.append(event)
         if self._sink is not None:
@@ -360,12 +365,62 @@ class Recorder:
 
 def cut(operations: Iterable[Operation], position: int) -> list[Operation]:
     """Return the history before `position`. Operations that were in flight become unknown."""
-    kept: list[Operation] = []
-    for operation in operations:
-        if operation.invoked >= position:
-            continue
-        if operation.ended >= position and operation.ended != NEVER:
-            kept.append(replace(operation, outcome="unknown", result=None, ended=NEVER, end=None))
-        else:
-            kept.append(operation)
-    return kept
+    return [
+        replace(op, outcome="unknown", result=None, ended=NEVER, end=None)
+        if position <= op.ended != NEVER
+        else op
+        for op in operations
+        if op.invoked < position
+    ]
+
+
+def describe(operation: Operation) -> str:
+    """Format an operation, such as `write x 3` or `read x -> 2`, with its metadata."""
+    parts = [operation.f]
+    if operation.key is not None:
+        parts.append(str(operation.key))
+    if operation.f == "txn":
+        parts = [_transaction(operation)]
+    elif operation.value is not None:
+        parts.append(show(operation.value))
+    if operation.outcome != "ok":
+        parts.append(f"({operation.outcome})")
+    elif operation.f != "txn" and (operation.result is not None or operation.value is None):
+        parts.append(f"-> {show(operation.result)}")
+    for name, value in (
+        ("at", operation.host),
+        ("session", operation.session),
+        ("index", operation.witness[1] if operation.witness else None),
+        ("dot", operation.dot and list(operation.dot)),
+        ("saw", named_versions(operation.versions)),
+        ("shown", named_versions(operation.shown)),
+    ):
+        if value is not None:
+            parts.append(f"{name} {_word(value)}")
+    return " ".join(parts)
+
+
+def _transaction(operation: Operation) -> str:
+    """`[append x 1, r y [2]]`, or `if [...] then [...] else [...] -> held [...]`."""
+    body = operation.value
+    if not is_dict(body):
+        return f"txn {_steps(operation.result if operation.outcome == 'ok' else body)}"
+    words = {"compare": "if", "then": "then", "else": "else"}
+    parts = [f"{words[name]} {_steps(body[name])}" for name in words if body.get(name)]
+    if is_dict(answer := operation.result):
+        held = "held" if answer.get("held") else "not held"
+        parts.append(f"-> {held} {show(answer.get('results'))}")
+    return f"txn {' '.join(parts)}"
+
+
+def _steps(value: Any) -> str:
+    texts = [
+        " ".join(map(_word, step))
+        for step in (value if is_list_or_tuple(value) else ())
+        if is_list_or_tuple(step)
+    ]
+    return f"[{', '.join(texts)}]"
+
+
+def _word(value: object) -> str:
+    return value if isinstance(value, str) else show(value)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import repeat
 from typing import NamedTuple, Protocol
 
 from quorate.consistency.check.history import Operation
@@ -26,11 +27,11 @@ class Compiled(NamedTuple):
     """As in `Call`, where the model can tell."""
 
     def calls(self) -> list[Call]:
-        nothing = [None] * len(self.codes)
-        needs, gives = self.needs or nothing, self.gives or nothing
+        needs, gives = self.needs or repeat(None), self.gives or repeat(None)
+        rows = zip(self.operations, self.codes, self.reads, needs, gives, strict=False)
         return [
-            Call(op.invoked, op.ended, self.codes[i], self.reads[i], needs[i], gives[i])
-            for i, op in enumerate(self.operations)
+            Call(op.invoked, op.ended, code, pure, needed, given)
+            for op, code, pure, needed, given in rows
         ]
 
     def search(self, steps_max: int) -> Search:

@@ -10,7 +10,6 @@ from collections.abc import Hashable, Iterator, Sequence
 
 from quorate.consistency.check.history import Key, Operation
 from quorate.consistency.check.sets_and_counters import elements
-from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.validation import pair
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly
@@ -18,10 +17,8 @@ from quorate.consistency.check.verdict import Anomaly
 
 def replaced(op: Operation, writes: Sequence[Operation]) -> Operation | None:
     """An acknowledged write that had seen `op`."""
-    for other in writes:
-        if other is not op and other.outcome == "ok" and saw(other, op):
-            return other
-    return None
+    others = (other for other in writes if other is not op and other.outcome == "ok")
+    return next((other for other in others if saw(other, op)), None)
 
 
 def saw(other: Operation, op: Operation) -> bool:
@@ -43,7 +40,7 @@ def _written(updates: Sequence[Operation]) -> tuple[list[Operation], dict[Hashab
 
 
 def _superseded(writer: Operation, newer: Operation, read: Operation) -> Anomaly:
-    text = f"{cite(read)} shows {cite(writer)}, which {cite(newer)} had replaced"
+    text = f"{read} shows {writer}, which {newer} had replaced"
     return Anomaly("superseded-write", text, (writer, newer, read))
 
 
@@ -53,35 +50,30 @@ def check_register(updates: Sequence[Operation], finals: Sequence[Operation]) ->
     for read in finals:
         writer = by_value.get(freeze(read.result))
         if writer is None and read.result is None:
-            lost = next((op for op in writes if op.outcome == "ok"), None)
-            if lost is not None:
-                text = f"{cite(lost)} was acknowledged, and {cite(read)} shows no value"
+            if lost := next((op for op in writes if op.outcome == "ok"), None):
+                text = f"{lost} was acknowledged, and {read} shows no value"
                 yield Anomaly("lost-update", text, (lost, read))
         elif writer is None:
-            text = f"{cite(read)} shows a value that nobody wrote"
+            text = f"{read} shows a value that nobody wrote"
             yield Anomaly("phantom-value", text, (read,))
-        else:
-            newer = replaced(writer, writes)
-            if newer is not None and freeze(newer.value) != freeze(writer.value):
-                yield _superseded(writer, newer, read)
+        elif (newer := replaced(writer, writes)) and freeze(newer.value) != freeze(writer.value):
+            yield _superseded(writer, newer, read)
 
 
 def check_siblings(updates: Sequence[Operation], finals: Sequence[Operation]) -> Iterator[Anomaly]:
     """Check that the final siblings are exactly the writes that were not replaced."""
     writes, by_value = _written(updates)
     for read in finals:
-        shown = {freeze(value) for value in elements(read)}
+        shown = set(map(freeze, elements(read)))
         for value in shown:
-            writer = by_value.get(value)
-            newer = None if writer is None else replaced(writer, writes)
-            if writer is None:
-                text = f"{cite(read)} shows {show(value)}, which nobody wrote"
+            if (writer := by_value.get(value)) is None:
+                text = f"{read} shows {show(value)}, which nobody wrote"
                 yield Anomaly("phantom-value", text, (read,))
-            elif newer is not None:
+            elif newer := replaced(writer, writes):
                 yield _superseded(writer, newer, read)
         for op in writes:
             if op.outcome == "ok" and freeze(op.value) not in shown and _alive(op, writes):
-                text = f"{cite(op)} was acknowledged and never replaced: {cite(read)} lacks it"
+                text = f"{op} was acknowledged and never replaced: {read} lacks it"
                 yield Anomaly("lost-update", text, (op, read))
 
 
@@ -96,25 +88,25 @@ def check_feed(
     A `conflicts` operation returns the lost values of its key, or [key, value] pairs if it has no
     key.
     """
-    reported: set[Hashable] = set()
+    explained: set[Hashable] = set()
     for op in feeds:
         if op.key == key:
-            reported |= {freeze(value) for value in elements(op)}
+            explained |= set(map(freeze, elements(op)))
         elif op.key is None:
             wanted = "a feed without a key must return [key, value] pairs"
             pairs = [pair(op, item, wanted) for item in elements(op)]
-            reported |= {freeze(lost) for its_key, lost in pairs if its_key == key}
-    kept = {freeze(read.result) for read in finals}
-    writes = [op for op in updates if op.outcome != "fail"]
+            explained |= {freeze(lost) for its_key, lost in pairs if its_key == key}
+    explained |= {freeze(read.result) for read in finals}
+    writes, _ = _written(updates)
     return [
         Anomaly(
             "missing-conflict",
-            f"{cite(op)} was acknowledged, lost to a concurrent write, and is in no conflict feed",
+            f"{op} was acknowledged, lost to a concurrent write, and is in no conflict feed",
             (*writes, *finals, *feeds),
         )
         for op in writes
         if finals
         and op.outcome == "ok"
-        and freeze(op.value) not in kept | reported
+        and freeze(op.value) not in explained
         and _alive(op, writes)
     ]

@@ -7,17 +7,16 @@ Input", 2002).
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 
 TRIES_MAX = 600
 
 
+@dataclass
 class ShrinkBudget:
     """The remaining number of attempts of a shrinker."""
 
-    __slots__ = ("left",)
-
-    def __init__(self, left: int = TRIES_MAX) -> None:
-        self.left = left
+    left: int = TRIES_MAX
 
     def take(self) -> bool:
         self.left -= 1
@@ -25,13 +24,12 @@ class ShrinkBudget:
 
 
 def minimise[T](
-    parts: Sequence[T], fails: Callable[[Sequence[T]], bool], tries: ShrinkBudget | None = None
+    parts: Sequence[T], fails: Callable[[Sequence[T]], bool], tries: ShrinkBudget
 ) -> list[T]:
     """Return a failing subsequence of `parts`, which must itself fail.
 
     If the budget suffices, no single part can be removed from the result.
     """
-    tries = tries or ShrinkBudget()
     kept = list(parts)
     size = max(1, len(kept) // 2)
     while kept:

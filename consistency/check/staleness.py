@@ -12,31 +12,32 @@ the writes of those actors. `version_vectors.py` determines what each read saw.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from dataclasses import dataclass, field
-from typing import Any, cast
+from itertools import accumulate
 
 from quorate.consistency.check.history import History, Key, Operation
-from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.validation import malformed, number
 from quorate.consistency.check.values import Actor, Versions
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.consistency.check.version_vectors import VersionVectors, is_read, is_write
+from quorate.core.structures.shapes import as_dict, is_dict, is_list
 
 
-@dataclass(slots=True)
 class _Acknowledged:
     """The acknowledged writes of one actor on one key, by seq."""
 
-    seqs: list[int] = field(default_factory=list)
-    writes: list[Operation] = field(default_factory=list)
-    end_s: list[float] = field(default_factory=list)
-    """The acknowledgement time of each of `writes`."""
-    ends_s: list[float] = field(default_factory=list)
-    """The same, sorted."""
-    highest: list[int] = field(default_factory=list)
-    """`highest[n]` is the index in `writes` of the highest seq among the first n + 1
-    acknowledged.
-    """
+    def __init__(self, history: History, pairs: list[tuple[int, Operation]]) -> None:
+        pairs.sort(key=lambda pair: (pair[0], pair[1].id))
+        self.seqs = [seq for seq, _ in pairs]
+        self.writes = [op for _, op in pairs]
+        self.end_s = [history.seconds(op.end or 0) for op in self.writes]
+        """The acknowledgement time of each of `writes`."""
+        places = sorted(range(len(pairs)), key=lambda place: self.writes[place].ended)
+        self._ends_s = [self.end_s[place] for place in places]
+        self._highest = list(accumulate(places, max, initial=-1))
+
+    def last_before(self, time_s: float) -> int:
+        """Return the index of the highest seq that was acknowledged before that time, or -1."""
+        return self._highest[bisect_left(self._ends_s, time_s)]
 
 
 def check(
@@ -72,19 +73,16 @@ def check(
 
 
 def _unreachable(op: Operation) -> list[Actor]:
-    if not isinstance(op.value, dict):
-        return []
-    actors: object = cast("dict[str, Any]", op.value).get("unreachable", [])
-    if not isinstance(actors, list):
+    actors = as_dict(op.value).get("unreachable", [])
+    if not is_list(actors):
         raise malformed(op, f'"unreachable" must be a list of actors: {actors!r:.60}')
-    return cast("list[Actor]", actors)
+    return actors
 
 
 def _bound(
     op: Operation, bound_ms: float | None, bound_versions: int | None
 ) -> tuple[float | None, int | None]:
-    if isinstance(op.value, dict):
-        own = cast("dict[str, Any]", op.value)
+    if is_dict(own := op.value):
         wanted = 'the bound of a read is {"ms": ..., "versions": ...} of numbers'
         bound_ms = number(op, own.get("ms", bound_ms), wanted)
         own_versions = number(op, own.get("versions", bound_versions), wanted)
@@ -105,7 +103,7 @@ def _acknowledged(
     named: dict[Key, dict[Actor, list[tuple[int, Operation]]]] = {}
     unnamed: set[Key] = set()
     for op in history.operations:
-        if op.outcome != "ok" or is_read(op) or not is_write(op):
+        if op.outcome != "ok" or not is_write(op):
             continue
         name = vectors.name(op)
         if not name:
@@ -114,25 +112,10 @@ def _acknowledged(
         for actor, seq in name.items():
             named.setdefault(op.key, {}).setdefault(actor, []).append((seq, op))
     built = {
-        key: {actor: _sorted(history, pairs) for actor, pairs in actors.items()}
+        key: {actor: _Acknowledged(history, pairs) for actor, pairs in actors.items()}
         for key, actors in named.items()
     }
     return built, unnamed
-
-
-def _sorted(history: History, pairs: list[tuple[int, Operation]]) -> _Acknowledged:
-    pairs.sort(key=lambda pair: (pair[0], pair[1].id))
-    known = _Acknowledged(
-        [seq for seq, _ in pairs],
-        [op for _, op in pairs],
-        [history.seconds(op.end or 0) for _, op in pairs],
-    )
-    by_end = sorted((op.ended, place) for place, (_, op) in enumerate(pairs))
-    top = -1
-    for _, place in by_end:
-        known.ends_s.append(known.end_s[place])
-        known.highest.append(top := max(top, place))
-    return known
 
 
 def _too_old(
@@ -143,15 +126,10 @@ def _too_old(
     ms: float,
 ) -> list[Anomaly]:
     for actor, writes in known.items():
-        acknowledged = bisect_left(writes.ends_s, before_s)
-        if not acknowledged:
-            continue
-        place = writes.highest[acknowledged - 1]
-        if writes.seqs[place] > seen.get(actor, 0):
+        place = writes.last_before(before_s)
+        if place >= 0 and writes.seqs[place] > seen.get(actor, 0):
             missed = writes.writes[place]
-            text = (
-                f"{cite(op)} lacks {cite(missed)}, acknowledged more than {ms:g} ms before it began"
-            )
+            text = f"{op} lacks {missed}, acknowledged more than {ms:g} ms before it began"
             return [Anomaly("too-old", text, (missed, op))]
     return []
 
@@ -166,16 +144,13 @@ def _too_many(
     """Return an anomaly if the read lacks more than `versions` acknowledged writes."""
     lacked: dict[int, Operation] = {}
     for actor, writes in known.items():
-        acknowledged = bisect_left(writes.ends_s, before_s)
-        if not acknowledged:
-            continue
         first = bisect_right(writes.seqs, seen.get(actor, 0))
-        for place in range(first, writes.highest[acknowledged - 1] + 1):
+        for place in range(first, writes.last_before(before_s) + 1):
             missed = writes.writes[place]
             if missed.ended >= op.invoked or writes.end_s[place] >= before_s:
                 continue
             lacked[missed.id] = missed
             if len(lacked) > versions:
-                text = f"{cite(op)} lags more than {versions} acknowledged versions behind"
+                text = f"{op} lags more than {versions} acknowledged versions behind"
                 return [Anomaly("too-many-versions", text, (*lacked.values(), op))]
     return []

@@ -17,13 +17,12 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
-from quorate.consistency.check.history import NEVER, Operation
-from quorate.consistency.check.timeline import cite
+from quorate.consistency.check.history import BY_INVOCATION, NEVER, Operation
 from quorate.consistency.check.values import show
 from quorate.consistency.check.verdict import Anomaly
 
-READ, WRITE, SWAP, KEPT = 0, 1, 2, 3
-"""As in `register`."""
+READ, WRITE, SWAP, KEPT, MAYBE = range(5)
+"""A read, a write, and a cas that succeeded, failed or has an unknown outcome."""
 
 
 @dataclass(slots=True)
@@ -43,9 +42,11 @@ class _Cluster:
 
     def add(self, op: Operation) -> None:
         if op.ended < self.low:
-            self.low, self.first = op.ended, op
+            self.low = op.ended
+            self.first = op
         if op.invoked > self.high:
-            self.high, self.last = op.invoked, op
+            self.high = op.invoked
+            self.last = op
 
     def operations(self) -> tuple[Operation, ...]:
         return tuple(filter(None, (self.writer, self.first, self.last)))
@@ -75,13 +76,10 @@ def check(
             clusters[output].add(op)
     found: list[Anomaly] = []
     for op, value in observed:
-        cluster = clusters.get(value)
-        if cluster is None:
-            found.append(
-                _anomaly("phantom-value", f"{cite(op)} read a value that nobody wrote", op)
-            )
-        elif cluster.writer is not None and op.ended < cluster.writer.invoked:
-            text = f"{cite(op)} ended before {cite(cluster.writer)} began"
+        if (cluster := clusters.get(value)) is None:
+            found.append(_anomaly("phantom-value", f"{op} read a value that nobody wrote", op))
+        elif cluster.writer and op.ended < cluster.writer.invoked:
+            text = f"{op} ended before {cluster.writer} began"
             found.append(_anomaly("read-from-the-future", text, op, cluster.writer))
         elif cluster.writer is not op:
             cluster.add(op)
@@ -107,16 +105,16 @@ def _overlaps(clusters: list[_Cluster], values: Sequence[Any]) -> list[Anomaly]:
 
 def _between(inner: _Cluster, outer: _Cluster, values: Sequence[Any]) -> Anomaly:
     """Report that `inner` took effect while the register must have held the value of `outer`."""
-    first = "the beginning" if outer.first is None else f"the end of {cite(outer.first)}"
-    last = "" if outer.last is None else cite(outer.last)
+    first = f"the end of {outer.first}" if outer.first else "the beginning"
+    last = outer.last or ""
     middle = inner.first or inner.last
     assert middle is not None
     text = (
         f"the register held {show(values[outer.value])} from {first} to the beginning of {last}, "
-        f"and yet {show(values[inner.value])} in between: {cite(middle)}"
+        f"and yet {show(values[inner.value])} in between: {middle}"
     )
     return _anomaly("stale-read", text, *{*outer.operations(), *inner.operations()})
 
 
 def _anomaly(kind: str, text: str, *operations: Operation) -> Anomaly:
-    return Anomaly(kind, text, tuple(sorted(operations, key=lambda op: op.invoked)))
+    return Anomaly(kind, text, tuple(sorted(operations, key=BY_INVOCATION)))

@@ -2,28 +2,34 @@
 
 from __future__ import annotations
 
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.check.history import MalformedHistory, Operation
 from quorate.consistency.check.values import is_a, show
+from quorate.core.structures.shapes import is_list_or_tuple
 
 
 def malformed(op: Operation, text: str) -> MalformedHistory:
     return MalformedHistory(f"{op.where}: {text}")
 
 
+def unexpected(op: Operation, wanted: str, value: object) -> MalformedHistory:
+    """Return the error for a value that does not have the `wanted` shape."""
+    return malformed(op, f"{wanted}, not {show(value)}")
+
+
 def listed(op: Operation, value: Any, wanted: str) -> list[Any]:
     """Return `value` as a list. `wanted` describes the expected shape for the error message."""
-    if not isinstance(value, list | tuple):
-        raise malformed(op, f"{wanted}, not {show(value)}")
-    return list(cast("list[Any]", value))
+    if not is_list_or_tuple(value):
+        raise unexpected(op, wanted, value)
+    return list(value)
 
 
 def pair(op: Operation, value: Any, wanted: str) -> list[Any]:
     """Return `value` as a list of two items."""
     items = listed(op, value, wanted)
     if len(items) != 2:
-        raise malformed(op, f"{wanted}, not {show(items)}")
+        raise unexpected(op, wanted, items)
     return items
 
 
@@ -33,7 +39,7 @@ def rows(op: Operation, value: Any, wanted: str, *, key_at: int) -> list[list[An
     for item in listed(op, value, wanted):
         row = listed(op, item, wanted)
         if len(row) <= key_at or not isinstance(row[key_at], str | int):
-            raise malformed(op, f"{wanted}, not {show(row)}")
+            raise unexpected(op, wanted, row)
         found.append(row)
     return found
 
@@ -43,5 +49,5 @@ def number(op: Operation, value: Any, wanted: str) -> float | None:
     if value is None:
         return None
     if not is_a(value, int, float) or not value >= 0:
-        raise malformed(op, f"{wanted}, not {show(value)}")
+        raise unexpected(op, wanted, value)
     return value

@@ -10,6 +10,8 @@ import json
 from collections.abc import Hashable, Mapping
 from typing import Any, cast
 
+from quorate.core.structures.shapes import is_dict, is_list_or_tuple
+
 Actor = int | str
 Versions = Mapping[Actor, int]
 """A version vector: the highest sequence number seen of each actor."""
@@ -21,14 +23,13 @@ def freeze(value: Any) -> Hashable:
     """Return a hashable form of a value. Two forms are equal if the values are equal as JSON."""
     if isinstance(value, bool):
         return ("bool", value)
-    if isinstance(value, list | tuple):
-        return ("list", *map(freeze, cast("list[Any]", value)))
-    if isinstance(value, dict):
-        items = cast("dict[Any, Any]", value).items()
-        return ("dict", frozenset((freeze(name), freeze(item)) for name, item in items))
+    if is_list_or_tuple(value):
+        return ("list", *map(freeze, value))
+    if is_dict(value):
+        return ("dict", frozenset((freeze(name), freeze(item)) for name, item in value.items()))
     if isinstance(value, set | frozenset):
         return ("set", frozenset(map(freeze, cast("set[Any]", value))))
-    return cast("Hashable", value)
+    return value
 
 
 def is_a(value: object, *types: type) -> bool:
@@ -47,36 +48,19 @@ def show(value: Any) -> str:
     return text if len(text) <= SHOWN_LETTERS_MAX else text[: SHOWN_LETTERS_MAX - 1] + "…"
 
 
+INITIAL = 0
+"""The number of None, with which every register starts."""
+
+
 class ValueInterner:
     """Maps equal values to the same small integer, so that the search compares integers."""
 
-    __slots__ = ("_known", "values")
-
     def __init__(self) -> None:
-        self._known: dict[Hashable, int] = {}
-        self.values: list[Any] = []
+        self._known: dict[Hashable, int] = {None: INITIAL}
+        self.values: list[Any] = [None]
 
     def of(self, value: Any) -> int:
-        frozen = freeze(value)
-        number = self._known.get(frozen)
-        if number is None:
-            number = self._known[frozen] = len(self.values)
+        number = self._known.setdefault(freeze(value), len(self.values))
+        if number == len(self.values):
             self.values.append(value)
         return number
-
-
-def covers(versions: Versions, wanted: Versions) -> bool:
-    """Whether everything in `wanted` is in `versions`."""
-    return all(versions.get(actor, 0) >= seq for actor, seq in wanted.items())
-
-
-def missing(versions: Versions, wanted: Versions) -> dict[Actor, int]:
-    """The part of `wanted` that `versions` has not seen."""
-    return {actor: seq for actor, seq in wanted.items() if versions.get(actor, 0) < seq}
-
-
-def join_into(target: dict[Actor, int], more: Versions) -> None:
-    """Raise `target` to the least vector that covers both."""
-    for actor, seq in more.items():
-        if target.get(actor, 0) < seq:
-            target[actor] = seq

@@ -17,7 +17,8 @@ from typing import Literal
 
 from quorate.consistency.check.history import Key, Operation
 from quorate.consistency.check.validation import malformed
-from quorate.consistency.check.values import Actor, Versions, freeze, join_into
+from quorate.consistency.check.values import Actor, Versions, freeze
+from quorate.consistency.versions.vectors import join_into
 
 READS = frozenset({"read", "get", "final"})
 NEITHER = frozenset({"digest", "conflicts"})
@@ -44,8 +45,6 @@ def is_write(op: Operation) -> bool:
 class VersionVectors:
     """The version vectors of the operations in one history."""
 
-    __slots__ = ("_number", "_schemes", "_writers")
-
     def __init__(self, operations: Sequence[Operation]) -> None:
         self._writers: dict[tuple[Key, Hashable], Operation | None] = {}
         """By key and value; None for a value that was written twice."""
@@ -64,7 +63,7 @@ class VersionVectors:
             return "versions"
         if all(op.witness is not None for op in done):
             return "log"
-        if len({op.session for op in writes}) == 1 and len({op.process for op in writes}) == 1:
+        if len({(op.session, op.process) for op in writes}) == 1:
             for number, op in enumerate(writes, 1):
                 self._number[op.id] = number
             return "order"
@@ -77,9 +76,7 @@ class VersionVectors:
             return None if op.witness is None else {LOG: op.witness[1]}
         if scheme == "order":
             return {ORDER: self._number[op.id]} if op.id in self._number else None
-        if op.dot is not None:
-            return {op.dot[0]: op.dot[1]}
-        return op.versions
+        return dict([op.dot]) if op.dot else op.versions
 
     def seen(self, op: Operation) -> Versions | None:
         """Return the vector of the state that this read returned, or None if it is unknown."""
@@ -88,12 +85,10 @@ class VersionVectors:
             return op.versions
         if scheme == "log" and op.witness is not None:
             return {LOG: op.witness[1]}
-        writer = self._writers.get((op.key, freeze(op.result)))
-        if writer is None:
+        if (writer := self._writers.get((op.key, freeze(op.result)))) is None:
             unwritten = op.result is None and (op.key, None) not in self._writers
             return {} if unwritten and scheme is not None else None
-        name = self.name(writer)
-        if name is None:
+        if (name := self.name(writer)) is None:
             return None
         seen: dict[Actor, int] = dict(name)
         if scheme == "versions" and writer.versions is not None:

@@ -68,9 +68,10 @@ class _Counter(DotStore[Entry]):
                 return None
             total = -total
         spans_of = self.context.spans
-        entries, spans = self.dots.get(actor), spans_of.get(actor)
-        if spans is None:
-            self.dots[actor], spans_of[actor] = {seq: (seq, total, 0, 0)}, (seq - 1, seq)
+        entries = self.dots.get(actor)
+        if (spans := spans_of.get(actor)) is None:
+            self.dots[actor] = {seq: (seq, total, 0, 0)}
+            spans_of[actor] = (seq - 1, seq)
             return [self.code, actor, seq - 1, 1, 0, 0, total]
         if entries is None or len(entries) != 1 or len(spans) != 2 or seq <= spans[1]:
             return None
@@ -79,7 +80,8 @@ class _Counter(DotStore[Entry]):
         total += before
         if floor_seq or total.bit_length() > TOTAL_BITS_MAX:
             return None
-        entries[first], spans_of[actor] = (seq, total, 0, 0), (spans[0], seq)
+        entries[first] = (seq, total, 0, 0)
+        spans_of[actor] = (spans[0], seq)
         return [self.code, actor, first - 1, seq - first + 1, 0, 0, total]
 
     def brief(self) -> list[Any]:
@@ -117,27 +119,30 @@ class _Counter(DotStore[Entry]):
             return None
         if not (type(below) is type(total) is int):
             return None
-        first, high = low + 1 + above, low + length
+        first = low + 1 + above
+        high = low + length
         last = high - below
         if code != self.code or above < 0 or below < 0 or high > GREATEST_SEQ:
             return None
         if total.bit_length() > TOTAL_BITS_MAX or (total < 0 and not self.signed):
             return None
         spans_of = self.context.spans
-        held, own = self.dots.get(actor), spans_of.get(actor)
-        if own is None:
+        held = self.dots.get(actor)
+        if (own := spans_of.get(actor)) is None:
             if cut is None or not cut.get(actor, 0) <= low < first <= last:
                 return None
             if len(wire) != BRIEF_PARTS or type(code) is not int or not 0 < actor <= GREATEST_ACTOR:
                 return None
-            self.dots[actor], spans_of[actor] = {first: (last, total, 0, 0)}, (low, high)
+            self.dots[actor] = {first: (last, total, 0, 0)}
+            spans_of[actor] = (low, high)
             return True
         if held is None or len(held) != 1 or len(own) != 2 or not own[0] <= low <= own[1] < high:
             return None
         mine = held.get(first)
         if mine is None or mine[2] or not first <= mine[0] < last:
             return None
-        held[first], spans_of[actor] = (last, total, 0, 0), (own[0], high)
+        held[first] = (last, total, 0, 0)
+        spans_of[actor] = (own[0], high)
         return True
 
     def _operate_slowly(self, op: str, args: list[Any], actor: int, seq: int, stamp: int) -> Self:
@@ -178,7 +183,7 @@ class _Counter(DotStore[Entry]):
                 delta.context.add_interval(actor, first - 1, first)
                 return
         entry = (seq, self._sum(op, args, 0), 0, 0)
-        for old in [old for old, held in (entries or {}).items() if held[0] == held[2]]:
+        for old in [old for old, held in (entries or {}).items() if self.is_reset(held)]:
             self.remove_dot(actor, old, delta.context)
         self.put_dot(actor, seq, entry)
         delta.dots[actor] = {seq: entry}
@@ -192,17 +197,18 @@ class _Counter(DotStore[Entry]):
             delta.dots[actor] = dict(entries)
 
     def join_store(self, other: DotStore[Entry]) -> bool:
-        dots, others, changed = self.dots, other.dots, False
+        dots = self.dots
+        others = other.dots
+        changed = False
         for actor, spans in other.context.spans.items():
-            held, theirs = dots.get(actor, {}), others.get(actor, {})
+            held = dots.get(actor, {})
+            theirs = others.get(actor, {})
             if held.keys() != theirs.keys():
-                gone = [at for at in held if at not in theirs and inside(spans, at)]
-                for first in gone:
+                for first in [at for at in held if at not in theirs and inside(spans, at)]:
                     self.drop_dot(actor, first)
-                changed = changed or bool(gone)
+                    changed = True
             for first, entry in theirs.items():
-                mine = held.get(first)
-                if mine is not None:
+                if mine := held.get(first):
                     changed = self.same_dot(actor, first, mine, entry) or changed
                 elif not self.context.contains(actor, first):
                     self.put_dot(actor, first, entry)
@@ -242,10 +248,13 @@ class _Counter(DotStore[Entry]):
 
     def body(self, names: Mapping[int, int], *, alive: bool = False) -> list[Any]:
         out: list[Any] = []
-        dots, spans_of = self.dots, self.context.spans
+        dots = self.dots
+        spans_of = self.context.spans
         for actor in sorted(dots) if len(dots) > 1 else dots:
-            held, spans = dots[actor], spans_of[actor]
-            low, high = spans[0] + 1, spans[-1]
+            held = dots[actor]
+            spans = spans_of[actor]
+            low = spans[0] + 1
+            high = spans[-1]
             for first in sorted(held) if len(held) > 1 else held:
                 last, total, floor_seq, floor = held[first]
                 if alive and last == floor_seq:
@@ -277,7 +286,8 @@ class _Counter(DotStore[Entry]):
         self, entry: list[Any], high: int, first: int, last: int
     ) -> tuple[int, int, int]:
         total = whole(entry[3], "a total", TOTAL_BITS_MAX)
-        floor_seq, floor = 0, 0
+        floor_seq = 0
+        floor = 0
         if len(entry) == 6:
             floor_seq = high - natural(entry[4], "the reset seq of an entry")
             floor = whole(entry[5], "a floor", TOTAL_BITS_MAX)

@@ -11,12 +11,15 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
+from itertools import batched
+from operator import itemgetter
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.crdt.base import Crdt
 from quorate.consistency.crdt.counters import GCounter, PnCounter
 from quorate.consistency.crdt.dot_store import DotStore
 from quorate.consistency.crdt.maps import OrMap
+from quorate.consistency.merkle.ports import START, Place
 from quorate.consistency.versions.context import (
     CausalContext,
     Spans,
@@ -26,9 +29,6 @@ from quorate.consistency.versions.context import (
     without,
 )
 
-Place = tuple[int, int, int]
-"""A cursor (phase, actor, seq). Everything up to it has been sent."""
-START: Final[Place] = (0, 0, 0)
 NUMBER_BYTES: Final = 10
 """The maximum encoded size of a number, a string header or one end of an interval."""
 DOTS_MAX = 4096
@@ -69,20 +69,23 @@ def portion(
     It has up to about `bytes_max` bytes and `DOTS_MAX` elements, though a single element may be
     larger. `seen` is the receiver's causal context, or None if the receiver has nothing.
     """
-    cut = _ChunkBuilder(crdt, bytes_max, {} if seen is None else seen.spans)
+    cut = _ChunkBuilder(crdt, bytes_max, seen.spans if seen else {})
     phases = (cut.updates,) if seen is None else (cut.updates, cut.gone, cut.resets)
     (phase, actor, seq), end = after, None
     while phase < len(phases) and (end := cut.walk(phases[phase], actor, seq)) is None:
-        phase, actor, seq = phase + 1, 0, 0
+        phase = phase + 1
+        actor = 0
+        seq = 0
     cut.settle()
-    return DeltaChunk(cut.part, None if end is None else (phase, *end))
+    return DeltaChunk(cut.part, end and (phase, *end))
 
 
 class _ChunkBuilder:
     """Builds one portion."""
 
     def __init__(self, crdt: Crdt, bytes_max: int, seen: dict[int, Spans]) -> None:
-        self._whole, self._seen = crdt, seen
+        self._whole = crdt
+        self._seen = seen
         self._leaves = list(_leaves(crdt))
         self._counters = [leaf for leaf in self._leaves if type(leaf[1]) in (GCounter, PnCounter)]
         self._bytes_max = bytes_max
@@ -105,14 +108,15 @@ class _ChunkBuilder:
 
     def updates(self, actor: int, low: int) -> int | None:
         """Add the dots that the receiver has not seen, and mutable payloads that may be newer."""
-        spans, seen = self._whole.context.spans[actor], self._seen.get(actor, ())
+        spans = self._whole.context.spans[actor]
+        seen = self._seen.get(actor, ())
         end: int | None = None
         for seq, (path, leaf) in _alive(self._leaves, actor, low, skip=seen):
             payload = leaf.dots[actor][seq]
             is_known = seen and inside(seen, seq)
             if is_known and (leaf.version_of(payload) is None or (path and leaf.is_reset(payload))):
                 continue
-            if not self._add((path, leaf), actor, seq, payload):
+            if not self._add(path, leaf, actor, seq, payload):
                 end = seq - 1
                 break
         high = spans[-1] if end is None else end
@@ -122,7 +126,8 @@ class _ChunkBuilder:
 
     def gone(self, actor: int, low: int) -> int | None:
         """Add the dots that the receiver has seen and that are no longer live."""
-        spans, seen = self._whole.context.spans[actor], self._seen.get(actor, ())
+        spans = self._whole.context.spans[actor]
+        seen = self._seen.get(actor, ())
         if not seen or low >= spans[-1]:
             return None
         both = common(common(spans, (low, spans[-1])), seen)
@@ -139,13 +144,12 @@ class _ChunkBuilder:
         for seq, (path, leaf) in _alive(self._counters, actor, low):
             payload = leaf.dots[actor][seq]
             held_back = path and inside(seen, seq) and leaf.is_reset(payload)
-            if held_back and not self._add((path, leaf), actor, seq, payload):
+            if held_back and not self._add(path, leaf, actor, seq, payload):
                 return seq - 1
         return None
 
-    def _add(self, leaf: Leaf, actor: int, seq: int, payload: Any) -> bool:
+    def _add(self, path: Path, store: DotStore[Any], actor: int, seq: int, payload: Any) -> bool:
         """Add a dot, or return False if the portion is full."""
-        path, store = leaf
         cost = _cost(path, payload)
         if not self._dots_left or (self._bytes and self._bytes + cost > self._bytes_max):
             return False
@@ -187,11 +191,8 @@ def _alive(
         if only[1].version_of(held[seqs[0]]) is not None:
             skip = ()
         return ((seq, only) for seq in _within(seqs, without((low, seqs[-1]), skip)))
-    found = [
-        (seq, at) for at, leaf in enumerate(having) for seq in leaf[1].dots[actor] if seq > low
-    ]
-    found.sort()
-    return ((seq, having[at]) for seq, at in found)
+    found = ((seq, leaf) for leaf in having for seq in leaf[1].dots[actor] if seq > low)
+    return sorted(found, key=itemgetter(0))
 
 
 def _like(crdt: Crdt, context: CausalContext) -> Crdt:
@@ -229,7 +230,7 @@ def _size(payload: Any) -> int:
 
 def _within(seqs: list[int], spans: Spans) -> Iterator[int]:
     """Yield those of the ascending `seqs` that lie in `spans`, without visiting the others."""
-    for low, high in zip(spans[::2], spans[1::2], strict=True):
+    for low, high in batched(spans, 2, strict=True):
         for at in range(bisect_right(seqs, low), bisect_right(seqs, high)):
             yield seqs[at]
 

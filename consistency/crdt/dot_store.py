@@ -8,6 +8,7 @@ of the contexts, so merging a delta does not scan a large store.
 from __future__ import annotations
 
 from collections.abc import Mapping, MutableMapping
+from itertools import batched
 from typing import Any, ClassVar, Self
 
 from quorate.consistency.crdt.base import Crdt
@@ -29,7 +30,7 @@ class DotStore[P](Crdt):
     """A fork copies this many dots of an actor, which is faster than an overlay."""
 
     def __init__(self, context: CausalContext | None = None) -> None:
-        self.context = CausalContext() if context is None else context
+        self.context = context or CausalContext()
         self.dots = {}
 
     def fork(self, context: CausalContext) -> Self:
@@ -44,8 +45,7 @@ class DotStore[P](Crdt):
     # --- adding and removing dots -----------------------------------------------------------------
 
     def put_dot(self, actor: int, seq: int, payload: P) -> None:
-        held = self.dots.get(actor)
-        if held is None:
+        if (held := self.dots.get(actor)) is None:
             self.dots[actor] = {seq: payload}
         else:
             held[seq] = payload
@@ -87,9 +87,11 @@ class DotStore[P](Crdt):
 
     def join_store(self, other: DotStore[P]) -> bool:
         changed = self._drop_seen(other) if self.dots else False
-        mine, dots = self.context.spans, self.dots
+        mine = self.context.spans
+        dots = self.dots
         for actor, held in other.dots.items():
-            spans, ours = mine.get(actor), dots.get(actor)
+            spans = mine.get(actor)
+            ours = dots.get(actor)
             for seq, payload in held.items():
                 if ours is not None and seq in ours:
                     if self.same_dot(actor, seq, ours[seq], payload):
@@ -103,10 +105,13 @@ class DotStore[P](Crdt):
 
     def _drop_seen(self, other: DotStore[P]) -> bool:
         """Drop what the other side has seen and no longer holds."""
-        dots, mine, theirs = self.dots, self.context.spans, other.context.spans
+        dots = self.dots
+        mine = self.context.spans
+        theirs = other.context.spans
         dropped = False
         for actor in list(dots if len(dots) < len(theirs) else theirs):
-            held, spans = dots.get(actor), theirs.get(actor)
+            held = dots.get(actor)
+            spans = theirs.get(actor)
             if held is None or spans is None or spans[0] >= mine[actor][-1]:
                 continue
             kept = other.dots.get(actor, {})
@@ -139,29 +144,28 @@ class DotStore[P](Crdt):
         later step from the previous number.
         """
         out: list[Any] = []
-        pack, spans = self.pack, self.context.spans
+        pack = self.pack
+        spans = self.context.spans
         for actor in sorted(self.dots):
             held = self.dots[actor]
             at = spans[actor][-1]
             flat: list[Any] = []
             for seq in sorted(held, reverse=True):
-                flat.append(at - seq)
-                flat.append(pack(held[seq]))
+                flat += at - seq, pack(held[seq])
                 at = seq
-            out.append(names[actor])
-            out.append(flat)
+            out += names[actor], flat
         return out
 
     def load(self, body: list[Any], actors: list[int], depth: int) -> None:
         if len(body) % 2:
             raise Malformed(f"a {self.kind} must consist of pairs of actor and dots")
         before = -1
-        for at in range(0, len(body), 2):
-            actor = named(body[at], actors)
-            if body[at] <= before:
+        for name, dots in batched(body, 2, strict=True):
+            actor = named(name, actors)
+            if name <= before:
                 raise Malformed(f"the actors of a {self.kind} must be ascending")
-            before = body[at]
-            self._load_actor(actor, listed(body[at + 1], "the dots of an actor"))
+            before = name
+            self._load_actor(actor, listed(dots, "the dots of an actor"))
         self.settle()
 
     def _load_actor(self, actor: int, flat: list[Any]) -> None:
@@ -181,15 +185,7 @@ def overlap(held: Mapping[int, Any], spans: Spans, high: int) -> list[int]:
 
     All keys of `held` must be at most `high`.
     """
-    total = 0
-    for at in range(0, len(spans), 2):
-        if spans[at] < high:
-            total += min(spans[at + 1], high) - spans[at]
-    if total >= len(held):
+    cut = [(low, min(last, high)) for low, last in batched(spans, 2, strict=True) if low < high]
+    if sum(last - low for low, last in cut) >= len(held):
         return [seq for seq in held if inside(spans, seq)]
-    return [
-        seq
-        for at in range(0, len(spans), 2)
-        for seq in range(spans[at] + 1, min(spans[at + 1], high) + 1)
-        if seq in held
-    ]
+    return [seq for low, last in cut for seq in range(low + 1, last + 1) if seq in held]

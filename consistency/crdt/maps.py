@@ -12,6 +12,7 @@ because a decoded delta that becomes a host's state must encode like a state.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, MutableMapping, Sequence
+from itertools import batched
 from typing import Any, ClassVar, Self
 
 from quorate.consistency.crdt.base import BY_CODE, BY_KIND, Crdt, UnknownType, kind_of_code
@@ -56,7 +57,7 @@ class OrMap(Crdt):
         return {key: child.value() for key, child in pairs if child is not None}
 
     def is_empty(self) -> bool:
-        return not any(self.shown(key) for key in self.children)
+        return not any(map(self.shown, self.children))
 
     def is_bare(self) -> bool:
         return not self.children
@@ -66,7 +67,7 @@ class OrMap(Crdt):
             return self.value()
         key = among[0][1:].decode(errors="surrogatepass")
         child = self.shown(key)
-        return {} if child is None else {key: child.value_for(among[1:])}
+        return {key: child.value_for(among[1:])} if child else {}
 
     def fork(self, context: CausalContext) -> Self:
         fork = type(self)(context)
@@ -90,15 +91,15 @@ class OrMap(Crdt):
             super().dots_needed(op, args)
             key, name, op, args = args
             _check_key(key)
-            found = BY_KIND.get(name) if type(name) is str else None
-            if found is None:
+            if type(name) is not str or name not in BY_KIND:
                 raise UnknownType(f"unknown CRDT type {name!r:.60} for the key {key!r:.60}")
-            kind = found
+            kind = BY_KIND[name]
         raise LimitExceeded(f"maps can be nested at most {MAP_DEPTH_MAX} deep")
 
     def operate(self, op: str, args: list[Any], actor: int, seq: int, stamp: int) -> Self:
         delta = super().operate(op, args, actor, seq, stamp)
-        self.touched, self.fresh = None, False
+        self.touched = None
+        self.fresh = False
         return delta
 
     def apply_op(
@@ -109,7 +110,8 @@ class OrMap(Crdt):
         elif op == "remove":
             _check_key(args[0])
             self._reset(args, actor, seq, stamp, delta)
-            delta.touched, delta.fresh = frozenset(args), True
+            delta.touched = frozenset(args)
+            delta.fresh = True
         else:
             self._reset(list(self.children), actor, seq, stamp, delta)
 
@@ -118,7 +120,7 @@ class OrMap(Crdt):
         shown = self.shown(key)
         if shown is None and len(self.children) >= MAP_KEYS_MAX and key not in self.children:
             raise LimitExceeded(f"a map has at most {MAP_KEYS_MAX} keys")
-        if shown is not None and shown.kind != kind:
+        if shown and shown.kind != kind:
             raise WrongType(f"the key {key!r:.60} is a {shown.kind}, not a {kind}")
         made = BY_KIND[kind]
         child = self.children.get(key, {}).get(made.code) or made(self.context)
@@ -126,7 +128,8 @@ class OrMap(Crdt):
         child.apply_op(op, args, actor, seq, stamp, part)
         self._keep(key, child)
         delta._keep(key, part)
-        delta.touched, delta.fresh = frozenset((key,)), True
+        delta.touched = frozenset((key,))
+        delta.fresh = True
 
     def _reset(self, keys: Iterable[str], actor: int, seq: int, stamp: int, delta: OrMap) -> None:
         for key in keys:
@@ -151,14 +154,16 @@ class OrMap(Crdt):
     def join_store(self, other: OrMap) -> bool:
         keys: Iterable[str] | None = other.touched
         if other.touched is None or self.touched is None:
-            self.touched, self.fresh = None, False
+            self.touched = None
+            self.fresh = False
         else:
             self.touched |= other.touched  # the join of two deltas is still a delta
         if keys is None:
-            keys = [*self.children, *(key for key in other.children if key not in self.children)]
+            keys = dict.fromkeys((*self.children, *other.children))
         changed = False
         for key in keys:
-            ours, theirs = self.children.get(key, {}), other.children.get(key, {})
+            ours = self.children.get(key, {})
+            theirs = other.children.get(key, {})
             for code in {*ours, *theirs}:
                 made = BY_CODE[code]
                 child = ours.get(code) or made(self.context)
@@ -176,9 +181,7 @@ class OrMap(Crdt):
             for code in sorted(kinds):
                 if not (alive and kinds[code].is_empty()):
                     flat += (key, code, kinds[code].body(names, alive=alive))
-        if alive:
-            return [flat]
-        if self.touched is not None and self.fresh:
+        if not alive and self.touched is not None and self.fresh:
             return [flat, sorted(self.touched - self.children.keys())]
         return [flat]
 
@@ -191,19 +194,19 @@ class OrMap(Crdt):
         if len(flat) % 3:
             raise Malformed("an or_map must consist of triples of key, code and body")
         before = ("", -1)
-        for at in range(0, len(flat), 3):
-            key, code = _key(flat[at]), flat[at + 1]
+        for name, code, child_body in batched(flat, 3, strict=True):
+            key = _key(name)
             made = kind_of_code(code)
             if (key, code) <= before:
                 raise Malformed("the keys of an or_map must be ascending")
             before = (key, code)
             child = made(self.context)
-            child.load(listed(flat[at + 2], "the body of a CRDT"), actors, depth + 1)
+            child.load(listed(child_body, "the body of a CRDT"), actors, depth + 1)
             if child.is_bare():
                 raise Malformed("a key of an or_map holds nothing")
             self.children.setdefault(key, {})[code] = child
         if len(body) == 2:
-            only = [_key(key) for key in listed(body[1], "the keys touched")]
+            only = map(_key, listed(body[1], "the keys touched"))
             self.touched = frozenset((*self.children, *only))
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections.abc import Mapping, MutableMapping
 from collections.abc import Sequence as Items
-from typing import Any, ClassVar, Self, cast
+from typing import Any, ClassVar, Self
 
 from quorate.consistency.crdt.dot_store import DotStore
 from quorate.consistency.crdt.limits import (
@@ -25,6 +25,7 @@ from quorate.consistency.crdt.sequence_encoding import Item, read_items, rename_
 from quorate.consistency.crdt.values import element_bytes, shown
 from quorate.consistency.versions.context import CausalContext
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.structures.shapes import is_int
 
 _FEW = 64
 
@@ -65,8 +66,7 @@ class Sequence(DotStore[Item]):
     def put_dot(self, actor: int, seq: int, payload: Item) -> None:
         super().put_dot(actor, seq, payload)
         place = payload[0]
-        cell = self.cells.get(place)
-        if cell is not None:
+        if (cell := self.cells.get(place)) is not None:
             self.cells[place] = (*cell, (actor, seq))
             return
         self.cells[place] = ((actor, seq),)
@@ -78,8 +78,7 @@ class Sequence(DotStore[Item]):
     def drop_dot(self, actor: int, seq: int) -> None:
         place = self.dots[actor][seq][0]
         super().drop_dot(actor, seq)
-        rest = tuple(dot for dot in self.cells[place] if dot != (actor, seq))
-        if rest:
+        if rest := tuple(dot for dot in self.cells[place] if dot != (actor, seq)):
             self.cells[place] = rest
         else:
             del self.cells[place]
@@ -87,12 +86,12 @@ class Sequence(DotStore[Item]):
 
     def settle(self) -> None:
         """Bring `order` up to date with `cells`."""
-        order, added, gone = self.order, self._added, self._gone
+        order = self.order
+        added = self._added
+        gone = self._gone
         if len(added) + len(gone) > _FEW:
-            order = [place for place in order if place not in gone] if gone else order.copy()
-            order += added
-            order.sort()
-            self.order = order
+            kept = [place for place in order if place not in gone] if gone else order
+            self.order = sorted(kept + added)
         else:
             for place in gone:
                 del order[bisect_left(order, place)]
@@ -107,10 +106,9 @@ class Sequence(DotStore[Item]):
         super().dots_needed(op, args)
         if op != "insert":
             return 1
-        items = args[1]
-        if type(items) not in (list, tuple) or not items:
+        if type(args[1]) not in (list, tuple) or not args[1]:
             raise UsageError("sequence.insert takes a list of at least one item")
-        count = len(cast("list[Any]", items))
+        count = len(args[1])
         if count > INSERT_ITEMS_MAX:
             raise LimitExceeded(f"one insert takes at most {INSERT_ITEMS_MAX} items, not {count}")
         return count
@@ -128,7 +126,7 @@ class Sequence(DotStore[Item]):
         elif op == "delete":
             at = _index(args[0], size)
             count = args[1] if len(args) > 1 else 1
-            if type(count) is not int or not 1 <= count <= size - at:
+            if not is_int(count, 1, size - at):
                 raise UsageError(f"sequence.delete: there are {size - at} items from {at} on")
             for place in self.order[at : at + count]:
                 for dot in self.cells[place]:
@@ -140,7 +138,8 @@ class Sequence(DotStore[Item]):
             self.settle()
 
     def _insert(self, at: int, items: Items[Any], actor: int, seq: int, delta: Sequence) -> None:
-        size, order = len(self.order), self.order
+        size = len(self.order)
+        order = self.order
         if size + len(items) > SEQUENCE_ITEMS_MAX:
             raise LimitExceeded(f"a sequence has at most {SEQUENCE_ITEMS_MAX} items")
         values = [element_bytes(item, ELEMENT_BYTES_MAX, "an item") for item in items]
@@ -200,7 +199,7 @@ class Sequence(DotStore[Item]):
 
 
 def _index(index: object, size: int) -> int:
-    if type(index) is not int or not 0 <= index < size:
+    if not is_int(index, 0, size - 1):
         reason = f"the range is 0 to {size - 1}" if size else "the sequence is empty"
         raise UsageError(f"sequence: invalid index {index!r:.60}; {reason}")
     return index

@@ -12,8 +12,9 @@ from collections.abc import Callable, Mapping, Sequence
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
-from quorate.consistency.events.event import Event, Version, counted
-from quorate.consistency.replica.states import covers, flat, from_flat
+from quorate.consistency.events.event import Event, Version
+from quorate.consistency.replica.states import flat, from_flat
+from quorate.consistency.versions.vectors import covers
 from quorate.core.errors import UsageError
 from quorate.core.values import codec
 
@@ -37,7 +38,7 @@ class Snapshot(NamedTuple):
     @property
     def events(self) -> int:
         """The number of included events."""
-        return counted(self.version)
+        return sum(self.version.values())
 
 
 def fold_id(name: str, version: int, view: str, initial: bytes) -> str:
@@ -105,7 +106,7 @@ def slot_for(kept: Sequence[Snapshot | None], count: int) -> int:
     for slot, one in enumerate(kept):
         if one is None or one.events == count:
             return slot
-    rows = sorted((one.events, slot) for slot, one in enumerate(kept) if one is not None)
+    rows = sorted((one.events, slot) for slot, one in enumerate(kept) if one)
     counts = sorted([*(row[0] for row in rows), count])
 
     def hole(row: tuple[int, int]) -> float:

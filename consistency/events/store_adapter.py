@@ -27,7 +27,9 @@ class BaseLogStorage:
 
     def __init__(self, plane: StoreContext, store: str, group: Group) -> None:
         self._plane = plane
-        self.host, self.store, self.group = plane.host_id, store, group
+        self.host = plane.host_id
+        self.store = store
+        self.group = group
 
     @property
     def actor(self) -> int:
@@ -139,5 +141,5 @@ class StoreLogStorage(BaseLogStorage):
 
     def saw(self, event: Event, session: Any) -> None:
         checked = check_session(session, f"log {event.log!r}")
-        if checked is not None and event.strand == STRONG:
+        if checked and event.strand == STRONG:
             checked.saw({}, self._plane.strong.applied_index, event.stamp)

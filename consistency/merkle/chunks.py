@@ -7,7 +7,7 @@ one new element of a large set costs only that element.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any
 
 from quorate.consistency.merkle import messages
@@ -17,20 +17,22 @@ from quorate.core.values import codec
 from quorate.core.values.codec import Malformed
 
 
+@dataclass
 class FetchStep:
     """Fetches the unknown parts of a large state. The steps in `rest` follow the last part."""
 
     what = "part"
 
-    def __init__(self, store: str, key: str, rest: list[Step]) -> None:
-        self._store, self._key, self._rest = store, key, rest
-        self._after = START
-        self._seen: bytes | None = None
+    store: str
+    key: str
+    rest: list[Step]
+    _after: Place = START
+    _seen: bytes | None = None
 
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
         if self._after == START:
-            self._seen = seen_here(whole, self._store, self._key)
-        body = {"store": self._store, "key": self._key, "seen": self._seen, "after": self._after}
+            self._seen = seen_here(whole, self.store, self.key)
+        body = {"store": self.store, "key": self.key, "seen": self._seen, "after": self._after}
         return body, None
 
     def on_answer(self, whole: Round, answer: Message, then: Next, stop: Stop) -> None:
@@ -38,64 +40,69 @@ class FetchStep:
         after = messages.place_of(answer, "next")
         if after is not None and after <= self._after:
             raise Malformed("an exchange response makes no progress")
-        steps: list[Step] = self._rest
-        if after is not None:
-            self._after = after
-            steps = [self]
-        entries = [] if state is None else [[self._store, self._key, state]]
-        if after is not None and entries:
+        entries = [] if state is None else [[self.store, self.key, state]]
+        if after is None:
+            absorb(whole, self.store, entries, self.rest, then, stop)
+            return
+        self._after = after
+        if entries:
             size_bytes = len(messages.bytes_of(answer, "state"))
-            whole.data.absorb_part(entries[0], size_bytes, lambda _: then(steps))
+            whole.data.absorb_part(entries[0], size_bytes, lambda _: then([self]))
         else:
-            absorb(whole, self._store, entries, steps, lambda: then(steps), stop)
+            then([self])
 
 
+@dataclass
 class ContextStep:
     """Fetches the peer's context of a large state, so that only the rest is sent."""
 
     what = "seen"
 
-    def __init__(self, store: str, key: str, beside: Step | None) -> None:
-        self._store, self._key, self._beside = store, key, beside
+    store: str
+    key: str
+    beside: Step | None
 
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
-        return {"store": self._store, "key": self._key}, self._beside
+        return {"store": self.store, "key": self.key}, self.beside
 
     def on_answer(self, whole: Round, answer: Message, then: Next, stop: Stop) -> None:
-        then([UploadStep(self._store, self._key, messages.plain_of(answer, "seen"), None)])
+        then([UploadStep(self.store, self.key, messages.plain_of(answer, "seen"), None)])
 
 
+@dataclass
 class UploadStep:
     """Sends the parts of a large state that the peer has not seen."""
 
     what = "push"
 
-    def __init__(self, store: str, key: str, seen: Any | None, beside: Step | None) -> None:
-        self._store, self._key, self._seen, self._beside = store, key, seen, beside
-        self._after: Place | None = START
+    store: str
+    key: str
+    seen: Any | None
+    beside: Step | None
+    _after: Place | None = START
 
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
-        beside, self._beside = self._beside, None
-        found = None
-        if self._after is not None:
-            bytes_max = whole.part_bytes
-            found = whole.data.part(self._store, self._key, bytes_max, self._after, self._seen)
+        beside, self.beside = self.beside, None
+        found = self._after and whole.data.part(
+            self.store, self.key, whole.part_bytes, self._after, self.seen
+        )
         if found is None:
             return None, beside
         state, self._after = found
-        body = {"store": self._store, "states": [[self._key, codec.dumps(state)]]}
+        body = {"store": self.store, "states": [[self.key, codec.dumps(state)]]}
         return {**body, "gone": [], "cut": {}, "more": self._after is not None}, beside
 
     def on_answer(self, whole: Round, answer: Message, then: Next, stop: Stop) -> None:
         last = self._after is None
-        pushed(whole, self._store, int(last), answer, [] if last else [self], then, stop)
+        pushed(whole, self.store, int(last), answer, [] if last else [self], then, stop)
 
 
 def seen_here(whole: Round, store: str, key: str) -> bytes | None:
     """Encode this host's context of a key. Return None if there is none or it is too large."""
     seen = whole.data.known(store, key) if store in whole.data.stores() else None
-    data = None if seen is None else codec.dumps(seen)
-    return None if data is None or len(data) > messages.SEEN_BYTES_MAX else data
+    if seen is None or len(data := codec.dumps(seen)) > messages.SEEN_BYTES_MAX:
+        return None
+    return data
 
 
 def pushed(
@@ -119,25 +126,26 @@ def pushed(
         return
 
     def buried(result: AbsorbResult) -> None:
-        stop(result.failed) if result.failed is not None else then(steps)
+        then(steps) if result.failed is None else stop(result.failed)
 
     whole.data.absorb([[store, key, ["gone", cut]] for key in dead], buried)
 
 
+@dataclass
 class CollectedStep:
     """Tells the peer that these keys were deleted and collected here."""
 
     what = "push"
 
-    def __init__(self, store: str, keys: list[str], cut: Any) -> None:
-        self._store, self._keys, self._cut = store, keys, dict(cut)
+    store: str
+    keys: list[str]
+    cut: Any
 
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
-        body = {"store": self._store, "states": [], "gone": self._keys, "cut": self._cut}
-        return body, None
+        return {"store": self.store, "states": [], "gone": self.keys, "cut": self.cut}, None
 
     def on_answer(self, whole: Round, answer: Message, then: Next, stop: Stop) -> None:
-        pushed(whole, self._store, 0, answer, [], then, stop)
+        pushed(whole, self.store, 0, answer, [], then, stop)
 
 
 def absorb(
@@ -145,7 +153,7 @@ def absorb(
     store: str,
     entries: list[list[Any]],
     steps: list[Step],
-    then: Callable[[], None],
+    then: Next,
     stop: Stop,
 ) -> None:
     """Merge received states, and call `then` once they are durable.
@@ -158,14 +166,13 @@ def absorb(
             stop(result.failed)
             return
         whole.keys_changed += result.changed
-        dead = [key for _, key in result.gone]
-        if dead:
-            steps.append(CollectedStep(store, dead, result.cut))
-        then()
+        if dead := [key for _, key in result.gone]:
+            steps.append(CollectedStep(store, dead, dict(result.cut)))
+        then(steps)
 
     whole.keys_received += len(entries)
     if entries:
         whole.data.absorb(entries, absorbed)
         whole.data.settle(STATES_MAX_KEYS)  # otherwise a later call settles all of them at once
     else:
-        then()
+        then(steps)

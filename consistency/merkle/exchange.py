@@ -25,6 +25,7 @@ from quorate.core.system.clock import Clock, Scheduler
 __all__ = ["Exchange", "ExchangeConfig", "Report"]
 
 Done = Callable[[Report], None]
+_REPORTED = ("keys_sent", "keys_received", "bytes_sent", "bytes_received")
 
 
 class Exchange:
@@ -40,8 +41,10 @@ class Exchange:
         rng: random.Random,
         config: ExchangeConfig | None = None,
     ) -> None:
-        self._data, self._send = data, send
-        self._clock, self._scheduler = clock, scheduler
+        self._data = data
+        self._send = send
+        self._clock = clock
+        self._scheduler = scheduler
         self.settings = config or ExchangeConfig()
         self._pacer = Pacer(clock, self.settings.rate_bytes_s, self.settings.burst_bytes)
         self._hashing = TreeHasher(data, scheduler, lambda: self._running)
@@ -53,8 +56,8 @@ class Exchange:
         self.on_report: Done | None = None
         """Called with the report of every finished exchange."""
         self._counts = dict.fromkeys(
-            ("begun", "complete", "incomplete", "malformed", "keys_sent", "keys_received"), 0
-        ) | dict.fromkeys(("bytes_sent", "bytes_received", "bytes_answered"), 0)
+            ("begun", "complete", "incomplete", "malformed", *_REPORTED, "bytes_answered"), 0
+        )
 
     # --- commands ---------------------------------------------------------------------------------
 
@@ -88,7 +91,7 @@ class Exchange:
         )
         self._sessions[session.number] = (session, done)
         self._counts["begun"] += 1
-        self._scheduler.call_soon(lambda: self._hashing.then(names, lambda _: self._begin(session)))
+        self._scheduler.call_soon(lambda: self._hashing.then(names, lambda _: session.begin()))
         return True
 
     @property
@@ -102,16 +105,11 @@ class Exchange:
         for session, _ in list(self._sessions.values()):
             session.end("stopped")
 
-    def _begin(self, session: ExchangeInitiator) -> None:
-        if not session.ended:
-            session.begin()
-
     def _finished(self, session: ExchangeInitiator, report: Report) -> None:
         _, done = self._sessions.pop(session.number)
-        counts = self._counts
-        counts["complete" if report.complete else "incomplete"] += 1
-        for name in ("keys_sent", "keys_received", "bytes_sent", "bytes_received"):
-            counts[name] += getattr(report, name)
+        self._counts["complete" if report.complete else "incomplete"] += 1
+        for name in _REPORTED:
+            self._counts[name] += getattr(report, name)
         if self.on_report is not None:
             self.on_report(report)
         done(report)
@@ -133,7 +131,7 @@ class Exchange:
             number = messages.number_of(message, "s")
             if message.get("o") == messages.ANSWER:
                 found = self._sessions.get(number)
-                if found is not None and found[0].peer == peer:
+                if found and found[0].peer == peer:
                     found[0].on_answer(message)
             else:
                 self._answer(peer, message, number)

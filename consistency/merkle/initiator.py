@@ -70,7 +70,8 @@ class Pacer:
     """A token bucket that limits bytes per second."""
 
     def __init__(self, clock: Clock, rate_bytes_s: float, burst_bytes: int) -> None:
-        self._clock, self._rate = clock, rate_bytes_s
+        self._clock = clock
+        self._rate = rate_bytes_s
         self._burst_s = burst_bytes / rate_bytes_s
         self._paid_until = clock.monotonic() - self._burst_s
 
@@ -122,6 +123,8 @@ class ExchangeInitiator:
         self.rounds = self.bytes_sent = self.bytes_received = 0
 
     def begin(self) -> None:
+        if self.ended:
+            return
         self._deadline = self.scheduler.call_later(
             self.config.round_s, lambda: self.end("the round took too long")
         )
@@ -199,6 +202,9 @@ class ExchangeInitiator:
             self.pacer.spend(size)
         else:
             wait_s = self.config.busy_s * flight.tries
+        self._launch_after(wait_s, number, flight)
+
+    def _launch_after(self, wait_s: float, number: int, flight: _Flight) -> None:
         flight.timer = self.scheduler.call_later(wait_s, lambda: self._launch(number, flight))
 
     # --- responses --------------------------------------------------------------------------------
@@ -222,9 +228,7 @@ class ExchangeInitiator:
         self.pacer.spend(size)
         if answer.get("busy") is True:
             flight.tries = 0
-            flight.timer = self.scheduler.call_later(
-                self.config.busy_s, lambda: self._launch(number, flight)
-            )
+            self._launch_after(self.config.busy_s, number, flight)
             return
         del self._flights[number]
         self.rounds += 1

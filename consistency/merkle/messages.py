@@ -29,13 +29,13 @@ A large state is transferred in parts, each a valid state, by `push` or `part`. 
 
 from __future__ import annotations
 
-import sys
 from array import array
 from collections.abc import Callable, Iterable
 from typing import Any, cast
 
 from quorate.consistency.merkle.ports import Message, Place
 from quorate.consistency.merkle.tree import PAGES, unpack
+from quorate.core.structures.shapes import are_all, is_int
 from quorate.core.values import codec
 from quorate.core.values.codec import Malformed
 
@@ -99,7 +99,7 @@ def _field(
 
 
 def _are_numbers(rows: Iterable[Any], least: int = 0) -> bool:
-    return all(type(row) is int and row >= least for row in rows)
+    return all(is_int(row, least) for row in rows)
 
 
 def number_of(source: Message, name: str, top: int = 1 << 53) -> int:
@@ -159,14 +159,14 @@ def actors_of(source: Message, name: str) -> tuple[int, ...]:
 
 def strings_of(source: Message, name: str) -> list[str]:
     what = "a list of strings"
-    return _field(source, name, list, what, lambda rows: all(type(row) is str for row in rows))
+    return _field(source, name, list, what, lambda rows: are_all(str, rows))
 
 
 def map_of(source: Message, name: str, kind: type, most: int = STORES_MAX_STORES) -> dict[str, Any]:
     """A map from store names to `kind`."""
     what = f"a map of up to {most} stores"
     rows: dict[Any, Any] = _field(source, name, dict, what, lambda rows: len(rows) <= most)
-    if not all(isinstance(store, str) and type(row) is kind for store, row in rows.items()):
+    if not are_all(str, rows) or not are_all(kind, rows.values()):
         raise Malformed(f"an exchange message's {name!r} does not have one value for each store")
     return rows
 
@@ -176,35 +176,22 @@ def map_of(source: Message, name: str, kind: type, most: int = STORES_MAX_STORES
 
 def shorts_of(source: Message, name: str, below: int) -> array[int]:
     """Packed 16-bit numbers, all under `below` and none twice."""
-    numbers = _unpacked(bytes_of(source, name), "H")
+    numbers = unpack(bytes_of(source, name), "H")
     if numbers and (max(numbers) >= below or len(set(numbers)) != len(numbers)):
         raise Malformed(f"an exchange message's {name!r} has an invalid or duplicate number")
     return numbers
 
 
 def counts_of(source: Message, name: str, count: int) -> array[int]:
-    numbers = _unpacked(bytes_of(source, name), "I")
+    numbers = unpack(bytes_of(source, name), "I")
     if len(numbers) != count:
         raise Malformed(f"an exchange message's {name!r} has {len(numbers)} counts, not {count}")
     return numbers
 
 
-def _unpacked(data: bytes, kind: str) -> array[int]:
-    numbers: array[int] = array(kind)
-    if len(data) % numbers.itemsize:
-        raise Malformed("a row of packed numbers in an exchange message is cut off")
-    numbers.frombytes(data)
-    if sys.byteorder == "big":
-        numbers.byteswap()
-    return numbers
-
-
 def bitmap(partitions: Iterable[int]) -> bytes:
     """A set of partitions as 32 bytes."""
-    bits = 0
-    for partition in partitions:
-        bits |= 1 << partition
-    return bits.to_bytes(BITMAP_BYTES, "little")
+    return sum(1 << partition for partition in set(partitions)).to_bytes(BITMAP_BYTES, "little")
 
 
 def partitions_of(source: Message, name: str) -> list[int]:

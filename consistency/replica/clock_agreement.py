@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, cast
+from typing import Any
 
-from quorate.consistency.replica.outgoing import message
+from quorate.consistency.replica.outgoing import CLOCK_RETRY_S
 from quorate.consistency.replica.parts import ReplicaParts
 from quorate.consistency.versions.hlc import ClockAhead
+from quorate.core.structures.shapes import is_list
 from quorate.core.values.codec import Malformed
 
 
@@ -31,8 +32,8 @@ class ClockAgreement:
 
     def check(self) -> None:
         """Raise `ClockAhead` if most peers reject this host's stamps."""
-        if self.replica.writer.clock_error is not None:
-            raise self.replica.writer.clock_error
+        if error := self.replica.writer.clock_error:
+            raise error
 
     # --- the peers' clocks ------------------------------------------------------------------------
 
@@ -62,7 +63,7 @@ class ClockAgreement:
             self._no_longer_refused(peer)
 
     def _report_ahead(self, peer: str) -> None:
-        self.replica.send(peer, message("ahead", w=self.replica.hlc.times_ms()), False)
+        self.replica.post(peer, "ahead", w=self.replica.hlc.times_ms())
 
     # --- this host's clock ------------------------------------------------------------------------
 
@@ -73,9 +74,9 @@ class ClockAgreement:
         self.replica.outgoing.rewind(known)
         if self._agree(own_ms, wall_ms):
             return
-        known.hold_until = self.replica.now() + self.replica.config.clock_retry_s
+        known.hold_until = self.replica.now() + CLOCK_RETRY_S
         if self.replica.hlc.now_ms() - own_ms > self.replica.config.drift_max_ms:
-            known.refuses_until = self.replica.now() + 3 * self.replica.config.clock_retry_s
+            known.refuses_until = self.replica.now() + 3 * CLOCK_RETRY_S
         self.check_refusals(peer)
 
     def _agree(self, other_ms: int, other_wall_ms: int) -> bool:
@@ -113,9 +114,8 @@ class ClockAgreement:
             )
 
 
-def _times_of(report: Any) -> tuple[int, int]:
+def _times_of(report: Any) -> list[int]:
     """Parse a peer's hybrid time and wall time, in milliseconds. Raises `Malformed`."""
-    times = cast(list[Any], report) if isinstance(report, list) else []
-    if len(times) != 2 or any(type(ms) is not int for ms in times):
+    if not is_list(report) or list(map(type, report)) != [int, int]:
         raise Malformed("a host's time and its wall clock must be numbers of milliseconds")
-    return times[0], times[1]
+    return report

@@ -18,7 +18,8 @@ from quorate.core.values import codec
 LOSERS_MAX = 64
 
 
-ROW, KNOWN = b"\0", b"\1"
+ROW = b"\0"
+KNOWN = b"\1"
 
 
 class ConflictFeed:
@@ -40,7 +41,7 @@ class ConflictFeed:
         if self._disk.get(CONFLICTS, known) is not None:
             return False
         first, last = self._bounds_of(held)
-        position = (last + 1).to_bytes(8, "big")
+        position = (last + 1).to_bytes(8)
         self._disk.put(CONFLICTS, held.prefix + ROW + position, _body(conflict))
         self._disk.put(CONFLICTS, known, position)
         self._bounds[held.number] = (first, last + 1)
@@ -50,18 +51,16 @@ class ConflictFeed:
         return True
 
     def _bounds_of(self, held: StoreStates) -> tuple[int, int]:
-        found = self._bounds.get(held.number)
-        if found is None:
-            low, high = held.prefix + ROW, held.prefix + KNOWN
-            first = self._disk.scan(CONFLICTS, low, high, limit=1)
-            last = self._disk.scan(CONFLICTS, low, high, reverse=True, limit=1)
-            found = (_serial(first[0][0]), _serial(last[0][0])) if first else (1, 0)
-        return found
+        if held.number in self._bounds:
+            return self._bounds[held.number]
+        span = CONFLICTS, held.prefix + ROW, held.prefix + KNOWN
+        first = self._disk.scan(*span, limit=1)
+        last = self._disk.scan(*span, reverse=True, limit=1)
+        return (_serial(first[0][0]), _serial(last[0][0])) if first else (1, 0)
 
     def _drop(self, held: StoreStates, serial: int) -> None:
-        row_key = held.prefix + ROW + serial.to_bytes(8, "big")
-        body = self._disk.get(CONFLICTS, row_key)
-        if body is not None:
+        row_key = held.prefix + ROW + serial.to_bytes(8)
+        if (body := self._disk.get(CONFLICTS, row_key)) is not None:
             gone = conflict_of(held.definition.name, codec.loads(body))
             self._disk.delete(CONFLICTS, held.prefix + KNOWN + mark_of(gone))
             self._disk.delete(CONFLICTS, row_key)
@@ -84,7 +83,7 @@ class ConflictFeed:
 
 
 def _serial(row_key: bytes) -> int:
-    return int.from_bytes(row_key[3:], "big")
+    return int.from_bytes(row_key[3:])
 
 
 def mark_of(conflict: Conflict) -> bytes:
@@ -100,8 +99,8 @@ def _body(conflict: Conflict) -> bytes:
             conflict.key,
             conflict.resolver,
             conflict.at_ms,
-            None if conflict.winner is None else _row(conflict.winner),
-            [_row(loser) for loser in conflict.losers[:LOSERS_MAX]],
+            conflict.winner and _row(conflict.winner),
+            list(map(_row, conflict.losers[:LOSERS_MAX])),
             conflict.reason,
         ]
     )

@@ -25,7 +25,6 @@ class StoreDef(NamedTuple):
     resolver: Resolver = "lww"
     merge: Callable[[list[Any]], Any] | None = None
     replicas: int = 3
-    siblings_max: int = SIBLINGS_MAX
 
     def check(self) -> StoreDef:
         """Return the definition, or raise `ConfigError` if it is invalid."""
@@ -35,11 +34,8 @@ class StoreDef(NamedTuple):
                 f"store {self.name!r}: no resolver {self.resolver!r}; use one of "
                 f"{', '.join(RESOLVERS)}"
             )
-        if not 1 <= self.replicas <= 64 or not 1 <= self.siblings_max <= 4096:
-            raise ConfigError(
-                f"store {self.name!r}: replicas must be 1 to 64 (is {self.replicas}), "
-                f"siblings_max 1 to 4096 (is {self.siblings_max})"
-            )
+        if not 1 <= self.replicas <= 64:
+            raise ConfigError(f"store {self.name!r}: replicas must be 1 to 64 (is {self.replicas})")
         return self
 
 
@@ -78,8 +74,6 @@ class ReplicaConfig:
     flush_slice_keys: int = 100
     flush_pause_s: float = 0.01
     """The pause between two slices, unless a caller waits or `flush_keys` keys are unflushed."""
-    busy_keys: int = 2_000
-    """This many unflushed keys postpone periodic exchanges, which would hash them all."""
     cache_bytes_max: int = 128 << 20
     """The estimated memory of the unmodified key states that all stores keep together."""
     cache_keys_max: int = sys.maxsize
@@ -122,7 +116,6 @@ class ReplicaConfig:
     """The interval between progress reports to the peers."""
     vouch_wait_s: float = 2.0
     """How long after a restart updates wait for all members to vouch for the data folder."""
-    clock_retry_s: float = 1.0
     drift_max_ms: int = 1_000
     conflicts_max: int = 10_000
     """Conflicts kept per store."""

@@ -11,8 +11,9 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from quorate.consistency.replica.batches import Batch
 from quorate.consistency.replica.hooks import ReplicaHooks
 from quorate.consistency.replica.key_owners import KeyOwners
 from quorate.consistency.replica.key_states import META
@@ -61,10 +62,10 @@ class Identity:
         """Whether updates were acknowledged from memory since the last clean shutdown."""
         self._volatile_synced = False
         self._waiting: list[tuple[int, Callable[[], None]]] = []
-        body, marked = log.meta(IDENTITY), log.meta(MARK)
+        body = log.meta(IDENTITY)
+        marked = log.meta(MARK)
         if body is not None:
-            row: list[Any] = codec.loads(body)
-            self.actor, self.retired, self.volatile = row
+            self.actor, self.retired, self.volatile = codec.loads(body)
         is_copy = restored or (bool(mark) and marked not in (None, mark.encode()))
         self.is_new = body is None or self.volatile or is_copy
         """Whether the actor was drawn at this start, so that no host can have updates of it."""
@@ -76,8 +77,7 @@ class Identity:
             self.volatile = False
         elif (marked is not None or not mark) and self.refill == recorded:
             return
-        writer = engine.writer()
-        if writer is None:
+        if (writer := engine.writer()) is None:
             raise InvariantBroken("the replica's log is busy before it was opened")
         writer.put(META, IDENTITY, self._encode())
         writer.put(META, REFILL, self.refill.encode())
@@ -130,8 +130,7 @@ class Identity:
         """Record that all updates are on disk, so that the next start may reuse the actor."""
         if self.volatile:
             self.volatile = self._volatile_synced = False
-            writer = self._engine.writer()
-            if writer is not None:
+            if writer := self._engine.writer():
                 writer.put(META, IDENTITY, self._encode())
                 self._engine.commit_blocking()
 
@@ -220,7 +219,8 @@ class ActorSelector:
 
     def on_hello(self, peer: str, has: Vector, members: Iterable[str]) -> None:
         """Take a peer's report of the highest sequence numbers and the members that it knows."""
-        previous, writer = self._previous, self.writer
+        previous = self._previous
+        writer = self.writer
         if writer.actor != previous.actor and has.get(previous.actor, 0) > previous.head:
             self._report_rollback(peer)
             if self.pending:
@@ -271,7 +271,7 @@ class ActorSelector:
         if head > logged:
             # A crash left key states ahead of the log. No later batch of this actor will span
             # their numbers, and a session that reads them would wait for ever.
-            self.writer.log_empty_batch(actor, logged, head)
+            self.writer.log_batch(Batch(actor, logged, head, 0, []))
             self.progress.saw(actor, head, self.log.group)
         self._take_writers_actor()
         self.hooks.on_fresh()

@@ -16,7 +16,6 @@ from collections.abc import Container, Iterator
 from contextlib import suppress
 from itertools import islice
 from math import inf
-from typing import cast
 
 from quorate.consistency.merkle.ports import BucketRows
 from quorate.consistency.merkle.tree import BucketTree, key_digest
@@ -92,7 +91,7 @@ class StoreStates:
         """The replica count that the group has agreed on. Only this one may decide ownership."""
         self.disk = disk
         self.cache = cache
-        self.prefix = number.to_bytes(2, "big")
+        self.prefix = number.to_bytes(2)
         self.states: dict[str, KeyState] = {}
         self.dirty: dict[str, None] = {}
         self.flushing: dict[str, None] = {}
@@ -118,7 +117,8 @@ class StoreStates:
 
     def define(self, definition: StoreDef) -> None:
         """Set the definition, and resolve cached siblings. Others are resolved when loaded."""
-        self.definition, self.defined = definition, True
+        self.definition = definition
+        self.defined = True
         for key, state in self.states.items():
             self._resolve(key, state)
 
@@ -153,12 +153,11 @@ class StoreStates:
         if found is None:
             if len(self.points) >= POINTS_MAX:
                 self.points.clear()
-            found = point(self.definition.name, check_key(key).encode())
-            self.points[key] = found
+            found = self.points[key] = point(self.definition.name, check_key(key).encode())
         return found
 
     def row_key(self, key: str) -> bytes:
-        return self.prefix + bucket_of(self.point(key)).to_bytes(2, "big") + key.encode()
+        return self.prefix + bucket_of(self.point(key)).to_bytes(2) + key.encode()
 
     def load(self, key: str) -> KeyState | None:
         """The newest state of a key, or None. Raises `CorruptStorage`."""
@@ -166,8 +165,7 @@ class StoreStates:
         if state is None:
             if not self.tree.bucket(bucket_of(self.point(key))):
                 return None  # an empty bucket needs no disk look-up
-            value = self.disk.get(KEYS, self.row_key(key))
-            if value is None:
+            if (value := self.disk.get(KEYS, self.row_key(key))) is None:
                 return None
             state = self.states[key] = self._decode(key, value)
             self._resolve(key, state)
@@ -192,7 +190,7 @@ class StoreStates:
                 f"store {self.definition.name!r}, key {key!r}: the state on disk cannot be read: "
                 f"{error}"
             ) from error
-        state.digest = int.from_bytes(value[:8], "big")
+        state.digest = int.from_bytes(value[:8])
         return state
 
     def add(self, key: str, state: KeyState) -> None:
@@ -206,26 +204,26 @@ class StoreStates:
 
         It stops once their memory has used up `left_bytes`, and returns the remainder.
         """
-        disk, tree = self.disk, self.tree
+        disk = self.disk
+        tree = self.tree
         for key in keys:
             if left_bytes <= 0:
                 break
             self.flushing.pop(key, None)
-            state = self.states.get(key)
-            if state is None:
+            if (state := self.states.get(key)) is None:
                 continue
             row_key = self.row_key(key)
             essence, body = state.encode()
             digest = key_digest(row_key[4:], essence)
             if digest != state.digest:
-                bucket = int.from_bytes(row_key[2:4], "big")
+                bucket = int.from_bytes(row_key[2:4])
                 if state.digest is not None:
                     tree.toggle(bucket, state.digest)
                 else:
                     self.order.on_settled(key)
                 tree.toggle(bucket, digest)
                 state.digest = digest
-            disk.put(KEYS, row_key, digest.to_bytes(8, "big") + body)
+            disk.put(KEYS, row_key, digest.to_bytes(8) + body)
             if is_collectable(state) != (key in self.candidates):
                 self._mark(key, row_key)
             left_bytes -= self.cache.charge(self, key, state, len(body))
@@ -267,8 +265,8 @@ class StoreStates:
         """Remove a key that was collected or moved away."""
         state = self.load(key)
         row_key = self.row_key(key)
-        if state is not None and state.digest is not None:
-            self.tree.toggle(int.from_bytes(row_key[2:4], "big"), state.digest)
+        if state and state.digest is not None:
+            self.tree.toggle(int.from_bytes(row_key[2:4]), state.digest)
             self.disk.delete(KEYS, row_key)
         self.dirty.pop(key, None)
         self.flushing.pop(key, None)
@@ -285,7 +283,8 @@ class StoreStates:
     def save_pages(self) -> None:
         """Hand the changed pages of the tree to the disk's overlay."""
         for page in self.tree.take_unsaved():
-            row_key, digests = self.prefix + bytes((page,)), self.tree.page(page)
+            row_key = self.prefix + bytes((page,))
+            digests = self.tree.page(page)
             if digests.strip(b"\0"):
                 self.disk.put(MERKLE, row_key, digests)
             else:
@@ -293,16 +292,17 @@ class StoreStates:
 
     def bucket(self, bucket: int) -> BucketRows:
         """Return the settled keys of a bucket with their digests, sorted by key."""
-        start = self.prefix + bucket.to_bytes(2, "big")
+        start = self.prefix + bucket.to_bytes(2)
         rows = BucketRows()
         for row_key, value in self.disk.scan(KEYS, start, prefix_end(start)):
-            rows.append((row_key[4:].decode(), int.from_bytes(value[:8], "big")))
+            rows.append((row_key[4:].decode(), int.from_bytes(value[:8])))
             rows.size_bytes += len(value)
         return rows
 
     def keys(self, partition: int | None = None) -> Iterator[str]:
         """Every key, in the order of buckets; with `partition`, only its keys. Settles first."""
-        start, stop = self.prefix, self.end()
+        start = self.prefix
+        stop = self.end()
         if partition is None:
             self.settle_all()
         else:
@@ -324,7 +324,7 @@ def is_collectable(state: KeyState) -> bool:
 
 def prefix_end(prefix: bytes) -> bytes:
     """Return the bound above all row keys that start with `prefix`."""
-    return (int.from_bytes(prefix, "big") + 1).to_bytes(len(prefix), "big")
+    return (int.from_bytes(prefix) + 1).to_bytes(len(prefix))
 
 
 class KeyStates:
@@ -335,11 +335,12 @@ class KeyStates:
         self.cache = cache
         self.stores: dict[str, StoreStates] = {}
         for key, value in disk.scan(META, b"store/", b"store0"):
-            name = key[6:].decode()
-            number = cast(int, codec.loads(value))
-            self.stores[name] = StoreStates(
-                number, StoreDef(name, "siblings"), disk, cache
-            )  # keep siblings until the store's definition is known
+            self._open(key[6:].decode(), codec.loads(value))
+
+    def _open(self, name: str, number: int) -> StoreStates:
+        definition = StoreDef(name, "siblings")  # keeps siblings until the definition is known
+        held = self.stores[name] = StoreStates(number, definition, self.disk, self.cache)
+        return held
 
     def store(self, name: str) -> StoreStates:
         """Return the states of a store, creating the store if it is new."""
@@ -350,9 +351,7 @@ class KeyStates:
                 raise LimitExceeded(f"this host has reached the limit of {STORES_MAX} stores")
             number = 1 + max((s.number for s in self.stores.values()), default=0)
             self.disk.put(META, b"store/" + name.encode(), codec.dumps(number))
-            definition = StoreDef(name, "siblings")
-            held = StoreStates(number, definition, self.disk, self.cache)
-            self.stores[name] = held
+            held = self._open(name, number)
         return held
 
     def begin_flush(self) -> None:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.crdt.delta_chunks import START, Place, alive_bytes, portion
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.states import CrdtState, KeyState, RegisterState, Vector
 from quorate.consistency.versions.context import CausalContext, Spans
+from quorate.core.structures.shapes import is_list
 from quorate.core.values.codec import Malformed
 
 # --------------------------------------------------------------------------------------------------
@@ -64,7 +65,7 @@ class UpdateAssembler:
     def take(self, actor: int) -> list[bytes]:
         """Remove and return the actor's buffered parts, in order."""
         held = self._held.pop(actor, None)
-        return [] if held is None else held.bodies
+        return held.bodies if held else []
 
 
 # --------------------------------------------------------------------------------------------------
@@ -88,7 +89,8 @@ class StateAssembler:
     """The buffered parts of each (store, key)."""
 
     def __init__(self, bytes_max: int, silence_s: float) -> None:
-        self._bytes_max, self._silence_s = bytes_max, silence_s
+        self._bytes_max = bytes_max
+        self._silence_s = silence_s
         self._staged: dict[tuple[str, str], _PartialState] = {}
 
     def keep(self, entry: list[Any], size_bytes: int, now: float) -> bool:
@@ -103,8 +105,8 @@ class StateAssembler:
 
     def take(self, store: str, key: str) -> Entries:
         """Remove and return the buffered parts of a key."""
-        staged = self._staged.pop((store, key), None) if self._staged else None
-        return [] if staged is None else staged.entries
+        staged = self._staged.pop((store, key), None)
+        return staged.entries if staged else []
 
     def take_old(self, now: float) -> Entries:
         """Remove and return the parts of keys that have received nothing for `silence_s`."""
@@ -162,9 +164,9 @@ def part_of(state: KeyState, bytes_max: int, after: Place, seen: Any) -> tuple[A
     """
     context = None
     if seen is not None:
-        if not isinstance(seen, list) or len(cast("list[Any]", seen)) != 2:
+        if not is_list(seen) or len(seen) != 2:
             raise Malformed("the summary of a key must be [kind, context]")
-        kind, wire = cast("list[Any]", seen)
+        kind, wire = seen
         context = CausalContext.from_wire(wire) if kind == state.kind else None
     if isinstance(state, RegisterState):
         return _register_part(state, bytes_max, after, context)

@@ -72,9 +72,11 @@ class StateMerger:
 
     def _floor(self, held: StoreStates, key: str) -> Vector:
         """Return the initial context of a key that this host does not have."""
-        if not self.collected or not self.is_complete(held, key):
-            return {}
-        if (held.definition.name, key) in self.quarantine.rows:
+        if (
+            not self.collected
+            or not self.is_complete(held, key)
+            or (held.definition.name, key) in self.quarantine.rows
+        ):
             return {}
         return self.known_of(held, key, self.collected)
 
@@ -138,18 +140,20 @@ class StateMerger:
         or advances a cached counter.
         """
         for name, run in groupby(updates, _store_of):
-            held = self.key_states.stores.get(name)
-            if held is None:
+            if (held := self.key_states.stores.get(name)) is None:
                 for update in run:
                     self.apply(actor, update, group)
                 continue
-            states, dirty, dead = held.states, held.dirty, held.order.dead
+            states = held.states
+            dirty = held.dirty
+            dead = held.order.dead
             on_change = self.observer(name)
             for update in run:
                 _, key, kind, seq, stamp, first, second, deps, _ = update
                 state = None if key in dead else states.get(key)
                 if kind == 0 and type(state) is RegisterState and len(state.entries) == 1:
-                    old, own = state.entries[0], state.context
+                    old = state.entries[0]
+                    own = state.context
                     merged = old.seq <= first.get(old.actor, 0) and own.get(actor, 0) < seq
                     if merged:
                         state.entries = [new_entry((actor, seq, stamp, second, deps))]
@@ -187,7 +191,7 @@ class StateMerger:
         state = held.states.get(key) or held.load(key)
         if state is None and kind in BY_KIND:
             state = self.new_crdt(kind)
-        if state is not None and state.kind == kind and isinstance(state, CrdtState):
+        if isinstance(state, CrdtState) and state.kind == kind:
             by_hand = state.crdt.merge_wire(first, self.collected)
             if by_hand is not None:
                 if state.took(stamp, deps) or by_hand:
@@ -229,8 +233,7 @@ class StateMerger:
     def drop_dead(self, name: str, key: str, cut: Vector, group: int) -> bool:
         """Drop a key's updates up to `cut`, because its owners have collected them."""
         held = self.key_states.store(name)
-        state = held.load(key)
-        if state is None:
+        if (state := held.load(key)) is None:
             return False
         if state.covered_by(cut):
             if self.pinned(name, key):
@@ -263,8 +266,7 @@ class StateMerger:
                 self.changed(held, key, fresh, group)
                 return True
         if not isinstance(state, RegisterState):
-            incoming = RegisterState(entries, context)
-            return self._two_types(held, key, state, incoming, group)
+            return self._two_types(held, key, state, RegisterState(entries, context), group)
         before = state.entries
         if not state.merge(entries, context):
             return False
@@ -302,8 +304,7 @@ class StateMerger:
         state = held.load(key)
         if not isinstance(state, RegisterState) or (winner := state.winner) is None:
             return
-        lost = [entry for entry in seen if not has_dot(state.entries, entry)]
-        if lost:
+        if lost := [entry for entry in seen if not has_dot(state.entries, entry)]:
             self.on_overwritten(conflict_of(held, key, winner, lost, "overwritten"))
 
     # --- CRDTs ------------------------------------------------------------------------------------
@@ -311,19 +312,16 @@ class StateMerger:
     def _join_crdt(self, held: StoreStates, key: str, other: CrdtState, group: int) -> bool:
         state = held.states.get(key) or held.load(key)
         cut = self._floor(held, key)
-        if state is None:
-            if not cut:
-                self.changed(held, key, other, group)
-                return True
+        if state is None and not cut:
+            state = other
+        elif state is None:
             state = self.new_crdt(other.kind)
             merge_above(state, other, cut)
             if state.is_dead and state.covered_by(cut):
                 return False
-            self.changed(held, key, state, group)
-            return True
-        if isinstance(state, RegisterState) or state.kind != other.kind:
+        elif isinstance(state, RegisterState) or state.kind != other.kind:
             return self._two_types(held, key, state, other, group)
-        if not (merge_above(state, other, cut) if cut else state.merge(other)):
+        elif not (merge_above(state, other, cut) if cut else state.merge(other)):
             return False
         self.changed(held, key, state, group)
         return True
@@ -338,13 +336,12 @@ class StateMerger:
         """
         if has_collected(mine, theirs):
             return False
-        over = has_collected(theirs, mine)
-        keep_mine = not over and mine.kind < theirs.kind  # the first name wins on every host
-        if not over:
+        if not has_collected(theirs, mine):
+            keep_mine = mine.kind < theirs.kind  # the first name wins on every host
             loser = theirs if keep_mine else mine
             self._tell(held, conflict_of(held, key, None, lost_entries(loser), "type"))
-        if keep_mine:
-            return False
+            if keep_mine:
+                return False
         theirs.digest = mine.digest
         self.changed(held, key, theirs, group)
         return True
@@ -359,7 +356,7 @@ def conflict_of(
 ) -> Conflict:
     """Build a conflict, dated by its newest entry."""
     definition = held.definition
-    stamp = max(entry.stamp for entry in (*losers, *([winner] if winner else [])))
+    stamp = max(entry.stamp for entry in (*losers, winner) if entry)
     at_ms = stamp >> MS_SHIFT
     return Conflict(definition.name, key, definition.resolver, at_ms, winner, losers, reason)
 
@@ -384,9 +381,11 @@ def merge_above(state: CrdtState, other: CrdtState, cut: Vector) -> bool:
 
 def has_collected(state: KeyState, other: KeyState) -> bool:
     """Return whether `state` is a register whose writer had seen all of the CRDT `other`."""
-    if not isinstance(state, RegisterState) or isinstance(other, RegisterState):
-        return False
-    return other.covered_by(state.context)
+    return (
+        isinstance(state, RegisterState)
+        and isinstance(other, CrdtState)
+        and other.covered_by(state.context)
+    )
 
 
 def lost_entries(state: KeyState) -> list[RegisterEntry]:

@@ -28,6 +28,8 @@ from quorate.consistency.replica.redo_log import OwnRecord, RedoLog
 from quorate.consistency.replica.states import Vector
 from quorate.core.errors import CorruptStorage
 
+CLOCK_RETRY_S = 1.0
+"""The pause in the pushes to a peer that has refused this host's clock, or has a gap."""
 HURRY_S = 1.0
 """How long a peer gets every notice at once after its probe."""
 NOTICE_WAIT_S = 0.01
@@ -132,12 +134,12 @@ class UpdateSender:
         """Start pushing to a peer from the position that it has reported."""
         peer = self.peer(host)
         peer.greeted = True
-        peer.acked, peer.parts = dict(has), parts
+        peer.acked = dict(has)
+        peer.parts = parts
         self.rewind(peer)
 
     def on_down(self, host: str) -> None:
-        peer = self.peers.get(host)
-        if peer is not None:
+        if peer := self.peers.get(host):
             peer.greeted = False
             peer.unacked.clear()
             peer.unacked_bytes = 0
@@ -161,8 +163,7 @@ class UpdateSender:
         """Record an acknowledgement, and return whether it is new."""
         peer = self.peer(host)
         peer.last_notified = self.now()
-        notification = upto > peer.acked.get(actor, 0)
-        if notification:
+        if notification := upto > peer.acked.get(actor, 0):
             peer.acked[actor] = upto
         peer.check_unacked()
         return notification
@@ -170,7 +171,8 @@ class UpdateSender:
     def on_parts(self, host: str, parts: Vector) -> None:
         """Record the parts of a large update that the peer has buffered."""
         peer = self.peer(host)
-        peer.last_notified, peer.parts = self.now(), parts
+        peer.last_notified = self.now()
+        peer.parts = parts
         peer.check_unacked()
 
     def hurry(self, host: str) -> bool:
@@ -195,7 +197,8 @@ class UpdateSender:
                     self._pump(peer, synced_position)
             return False
         self._route(self.routes, synced_position)
-        now, routed = self.now(), self._routed
+        now = self.now()
+        routed = self._routed
         silent_since = now - self.config.silence_s
         waiting: list[Peer] = []
         scans_all, urgent, self._urgent = now >= self._scan_at, self._urgent, {}
@@ -239,9 +242,11 @@ class UpdateSender:
 
     def _send_notices(self, waiting: list[Peer], synced_position: int) -> bool:
         """Notify the peers that are furthest behind. Return False if the limit stopped that."""
-        now, config = self.now(), self.config
+        now = self.now()
+        config = self.config
         gained = (now - self._notices_at) * config.notices_per_s
-        self._notices, self._notices_at = min(config.notices_burst, self._notices + gained), now
+        self._notices = min(config.notices_burst, self._notices + gained)
+        self._notices_at = now
         if self._notices < 1:
             return False
         for peer in sorted(waiting, key=attrgetter("sent")):
@@ -318,7 +323,7 @@ class UpdateSender:
         Consecutive records without updates for the peer are joined with the next one that has any,
         or else into one notice.
         """
-        kept = {} if self.routes is None else self.routes.kept
+        kept = self.routes.kept if self.routes else {}
         first = last = None
         stamp_max = 0
         for record in islice(self.log.own, self._first_after(peer.sent), None):
@@ -329,14 +334,16 @@ class UpdateSender:
                 and not (route and record.actor == last.actor and record.prev == last.upto)
             ):
                 yield _span(first, last, stamp_max, [])
-                first, stamp_max = None, 0
+                first = None
+                stamp_max = 0
             if route is None:
                 yield record, None
                 continue
             if route.stamp_max > stamp_max:
                 stamp_max = route.stamp_max
             if peer.host not in route.bodies:
-                first, last = first or record, record
+                first = first or record
+                last = record
                 continue
             body = route.bodies[peer.host]
             yield (
@@ -344,7 +351,8 @@ class UpdateSender:
                 if first
                 else (record, body)
             )
-            first, stamp_max = None, 0
+            first = None
+            stamp_max = 0
         if first and last:
             yield _span(first, last, stamp_max, [])
 
@@ -360,10 +368,11 @@ class UpdateSender:
 
     def _tell_gap(self, peer: Peer, actor: int) -> None:
         """Tell the peer to use anti-entropy, because the log no longer has what it needs."""
-        now, head = self.now(), self.heads().get(actor, 0)
+        now = self.now()
+        head = self.heads().get(actor, 0)
         if not peer.unacked and self.send(peer.host, message("gap", a=actor, h=head), False):
             self._counts["gaps"] += 1
-            peer.hold_until = now + self.config.clock_retry_s
+            peer.hold_until = now + CLOCK_RETRY_S
 
     def _first_after(self, position: int) -> int:
         """Return the index in `log.own` of the first record after `position`."""
@@ -372,11 +381,10 @@ class UpdateSender:
     def body_for(self, host: str, record: OwnRecord) -> bytes:
         """Return the record's bytes, without the updates of keys that the peer does not own."""
         body = self._body(record)
-        return body if self.routes is None else self.routes.body_for(host, record.position, body)
+        return self.routes.body_for(host, record.position, body) if self.routes else body
 
     def _body(self, record: OwnRecord) -> bytes:
-        body = self.log.body(record.position)
-        if body is None:
+        if (body := self.log.body(record.position)) is None:
             raise CorruptStorage(f"own log record {record.position} is gone")
         return body
 
@@ -387,7 +395,8 @@ class UpdateSender:
 
         A repeated request for the same epoch does not restart the rescan.
         """
-        peer, own = self.peer(host), self.log.own
+        peer = self.peer(host)
+        own = self.log.own
         if peer.rescan is None or peer.rescan[0] != epoch:
             first, last = (own[0].position, own[-1].position) if own else (1, 0)
             peer.rescan = (epoch, first, last)
@@ -417,12 +426,10 @@ class UpdateSender:
                 continue  # reported as a gap
             bodies.append(self.body_for(peer.host, record))
             size_bytes += len(bodies[-1])
-        if bodies and not self.send(peer.host, self._push(bodies, again=True), True):
-            return True
         if bodies:
-            peer.rescan = (epoch, position, last)
-            return True
-        if self.send(peer.host, message("rescanned", epoch=epoch, **self.rescan_fields()), True):
+            if self.send(peer.host, self._push(bodies, again=True), True):
+                peer.rescan = (epoch, position, last)
+        elif self.send(peer.host, message("rescanned", epoch=epoch, **self.rescan_fields()), True):
             peer.rescan = None
         return peer.rescan is not None
 
@@ -443,11 +450,10 @@ class UpdateSender:
         """Whether the wall clocks of most hosts that are linked are near this host's."""
         walls = [peer.wall for peer in self.peers.values() if peer.greeted]
         now, (_, own_ms) = self.now(), self.times_ms()
-        near = 0
-        for wall in walls:
-            if wall is not None:
-                ahead_ms = wall[0] + (now - wall[1]) * 1000 - own_ms
-                near += abs(ahead_ms) <= self.config.drift_max_ms
+        near = sum(
+            abs(wall_ms + (now - at) * 1000 - own_ms) <= self.config.drift_max_ms
+            for wall_ms, at in filter(None, walls)
+        )
         return near * 2 > len(walls)
 
     # --- progress of the peers --------------------------------------------------------------------
@@ -458,14 +464,10 @@ class UpdateSender:
 
     def first_lacking(self, host: str) -> tuple[str, str] | None:
         """Return (store, key) of the first local update that the peer needs and lacks."""
-        acked = self.peer(host).acked
-        for record in self.log.own:
-            if record.upto > acked.get(record.actor, 0):
-                batch = batches.decode_record(self._body(record))
-                rows = batch.updates if isinstance(batch, batches.Batch) else []
-                for row in rows:
-                    if self.routes is None or host in self.routes.destinations(row):
-                        return row[batches.STORE], row[batches.KEY]
+        for record in self._unacked_records(host):
+            for row in batches.updates_of(self._body(record)):
+                if self.routes is None or host in self.routes.destinations(row):
+                    return row[batches.STORE], row[batches.KEY]
         return None
 
     def acked_position(self, hosts: list[str]) -> int:
@@ -474,8 +476,7 @@ class UpdateSender:
         return min((first.position - 1 for first in firsts if first), default=1 << 62)
 
     def _unacked_records(self, host: str) -> Iterator[OwnRecord]:
-        peer = self.peers.get(host)
-        acked = {} if peer is None else peer.acked
+        acked = self.peers[host].acked if host in self.peers else {}
         return (record for record in self.log.own if record.upto > acked.get(record.actor, 0))
 
     def holding(self, actor: int, seq: int) -> list[str]:

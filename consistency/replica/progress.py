@@ -8,10 +8,12 @@ stability; Baquero, Almeida, Shoker 2017, "Pure operation-based replicated data 
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from quorate.consistency.replica.states import BESIDE_LOGS, GROUP, Vector, joined, meet
+from quorate.consistency.versions.vectors import beyond, covers
 
 
 @dataclass(slots=True)
@@ -42,7 +44,7 @@ class ReplicationProgress:
     reports: dict[str, Report] = field(default_factory=dict)
     newest_epoch: int = 0
     """The newest ring that any peer has reported."""
-    waiting: list[tuple[int, int, int]] = field(default_factory=list)
+    waiting: deque[tuple[int, int, int]] = field(default_factory=deque)
     """(commit group, actor, seq): applied once the group is synced."""
     ahead: Vector = field(default_factory=dict)
     """The highest sequence numbers that arrived out of order, in key states or in a rescan, or
@@ -59,7 +61,7 @@ class ReplicationProgress:
 
     def still_ahead(self) -> Vector:
         """Return `ahead` without the entries that `applied` has caught up with."""
-        self.ahead = {a: seq for a, seq in self.ahead.items() if seq > self.applied.get(a, 0)}
+        self.ahead = beyond(self.ahead, self.applied)
         return self.ahead
 
     def highest(self) -> Vector:
@@ -75,24 +77,15 @@ class ReplicationProgress:
     def on_synced(self, group: int) -> Vector:
         """Advance `applied` after a commit group was synced, and return the changed entries."""
         moved: Vector = {}
-        keep = 0
-        for position, (at, actor, seq) in enumerate(self.waiting):
-            if at > group:
-                break
-            keep = position + 1
+        while self.waiting and self.waiting[0][0] <= group:
+            _, actor, seq = self.waiting.popleft()
             if seq > self.applied.get(actor, 0):
                 self.applied[actor] = moved[actor] = seq
-        del self.waiting[:keep]
         return moved
-
-    def covers(self, vector: Mapping[int, int]) -> bool:
-        """Whether everything in `vector` is on this disk."""
-        applied = self.applied
-        return all(applied.get(actor, 0) >= seq for actor, seq in vector.items())
 
     def _has_caught_up(self, report: Report) -> bool:
         """Whether this host has the peer's updates, and the strong writes that they may delete."""
-        return self.covers(report.heads) and self.strong_index() >= report.strong_index
+        return covers(self.applied, report.heads) and self.strong_index() >= report.strong_index
 
     def on_report(self, host: str, report: Report) -> None:
         """Replace a peer's report.
@@ -124,18 +117,16 @@ class ReplicationProgress:
     def buried(self, own: Iterable[int], others: Iterable[str], epoch: int) -> Vector:
         """See `StoreReplica.buried`."""
         # Reads of a key wait for every update that it names, and `ahead` may never arrive.
-        alive, highest = set(own), joined(self.applied, self.ahead)
+        alive = set(own)
+        highest = joined(self.applied, self.ahead)
         for host in others:
             report = self.reports.get(host)
             if report is None or report.epoch != epoch:
                 return {}
             alive.update(report.heads)
             highest = joined(highest, report.vector)
-        return {
-            actor: seq
-            for actor, seq in highest.items()
-            if actor not in alive and seq > self.applied.get(actor, 0)
-        }
+        lacking = beyond(highest, self.applied)
+        return {actor: seq for actor, seq in lacking.items() if actor not in alive}
 
     def stable(self, host_id: str, hosts: Iterable[str], epoch: int) -> Vector:
         """Return the vector that all `hosts` have, or {} unless all reported under this epoch."""

@@ -21,7 +21,8 @@ from quorate.core.errors import StorageFailed, StorageFull
 from quorate.core.storage.engine import LogEngine, Writer
 from quorate.core.system.clock import NO_TIMER, Scheduler, Timer
 
-LOG, META = "log", "meta"
+LOG = "log"
+META = "meta"
 LOG_TABLES = (LOG, META)
 PLACE_BITS = 20
 DEFER_S = 0.05
@@ -100,7 +101,7 @@ class RedoLog:
         start = b""
         while rows := self.engine.scan(LOG, start, limit=256):
             for key, value in rows:
-                yield int.from_bytes(key, "big"), value
+                yield int.from_bytes(key), value
             start = rows[-1][0] + b"\0"
 
     def begin_after(self, position: int) -> None:
@@ -120,32 +121,28 @@ class RedoLog:
     def body(self, position: int) -> bytes | None:
         """Read a record. Recent local records come from memory."""
         found = self._fresh.get(position)
-        return found or self.engine.get(LOG, position.to_bytes(8, "big"))
+        return found or self.engine.get(LOG, position.to_bytes(8))
 
     def meta(self, key: bytes) -> bytes | None:
         return self.engine.get(META, key)
 
     # --- writing ----------------------------------------------------------------------------------
 
-    def append(self, body: bytes) -> int:
-        """Add a received record to the current group, and return its position."""
-        position = self._append(body)
-        self._foreign.append(position)
-        return position
+    def append(self, body: bytes) -> None:
+        """Add a received record to the current group."""
+        self._foreign.append(self._append(body))
 
-    def append_own(self, body: bytes, actor: int, prev: int, upto: int) -> int:
-        """Add a local batch to the current group, and return its position."""
+    def append_own(self, body: bytes, actor: int, prev: int, upto: int) -> None:
+        """Add a local batch to the current group."""
         position = self._append(body)
         self._fresh[position] = body
         self._fresh_bytes += len(body)
         while self._fresh_bytes > FRESH_BYTES_MAX and len(self._fresh) > 1:
             self._forget_fresh(next(iter(self._fresh)))
         self.found_own(position, actor, prev, upto, len(body))
-        return position
 
     def _forget_fresh(self, position: int) -> None:
-        body = self._fresh.pop(position, None)
-        if body is not None:
+        if (body := self._fresh.pop(position, None)) is not None:
             self._fresh_bytes -= len(body)
 
     def _append(self, body: bytes) -> int:
@@ -202,13 +199,19 @@ class RedoLog:
         self._committing_meta, self._meta = self._meta, {}
         self.group += 1
 
+    def _finish_group(self) -> None:
+        """Report that the closed group is on disk."""
+        self._committing = []
+        self._committing_meta = {}
+        self.synced = self.group - 1
+        self.on_synced(self.synced)
+
     def _put(self) -> None:
         """Write and commit the group. This is retried if the disk is full."""
         self._retry = NO_TIMER
         if self._stopped:
             return
-        writer = self.engine.writer()
-        if writer is None:
+        if (writer := self.engine.writer()) is None:
             self.engine.when_writable(self._put)
             return
         self._fill(writer)
@@ -228,12 +231,10 @@ class RedoLog:
         self._note_full(full=False)
         self._counts["groups"] += 1
         self._counts["trimmed"] += len(self._dropping)
-        self._committing, self._committing_meta = [], {}
         if self._is_commit_late():
             self._stalled_at = self.now()
         self._busy = False
-        self.synced = self.group - 1
-        self.on_synced(self.synced)
+        self._finish_group()
         if self._is_due or self.deferral is None:
             self.plan()
 
@@ -256,22 +257,19 @@ class RedoLog:
         while self._forming or self._meta or self._committing:
             if not self._committing:
                 self._close_group()
-            writer = self.engine.writer()
-            if writer is None:
+            if (writer := self.engine.writer()) is None:
                 raise StorageFailed("the replica's log cannot be written any more")
             self._fill(writer)
             self.engine.commit_blocking()
-            self._committing, self._committing_meta = [], {}
-            self.synced = self.group - 1
-            self.on_synced(self.synced)
+            self._finish_group()
 
     def _fill(self, writer: Writer) -> None:
         for position, body in self._committing:
-            writer.put(LOG, position.to_bytes(8, "big"), body)
+            writer.put(LOG, position.to_bytes(8), body)
         for key, value in self._committing_meta.items():
             writer.put(META, key, value)
         for position in self._dropping:
-            writer.delete(LOG, position.to_bytes(8, "big"))
+            writer.delete(LOG, position.to_bytes(8))
 
     @property
     def idle(self) -> bool:

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, cast
+from functools import partial
+from typing import Any
 
 from quorate.consistency.merkle.ports import AbsorbResult
 from quorate.consistency.replica import batches
@@ -24,7 +25,9 @@ from quorate.consistency.replica.states import (
     vector_from,
 )
 from quorate.consistency.versions.hlc import ClockAhead
+from quorate.consistency.versions.vectors import beyond, covers
 from quorate.core.errors import UsageError
+from quorate.core.structures.shapes import as_list
 from quorate.core.values.codec import Malformed
 
 ABSORB_ENTRIES_MAX = 100_000
@@ -72,7 +75,8 @@ class ExchangeStates:
     def absorb(self, entries: list[list[Any]], done: Callable[[AbsorbResult], None]) -> None:
         """Validate and merge states, and quarantine unreadable ones. Raises `UsageError`."""
         parts = [part for entry in entries for part in self._assembler.take(*entry[:2])]
-        entries, has_parts = [*parts, *entries], bool(parts)
+        entries = [*parts, *entries]
+        has_parts = bool(parts)
         if len(entries) > ABSORB_ENTRIES_MAX:
             raise Malformed(f"too many states in one message: {len(entries)}")
         taken: list[tuple[list[Any], KeyState | Vector]] = []
@@ -94,15 +98,16 @@ class ExchangeStates:
         try:
             self.replica.hlc.observe(stamp_max)
         except ClockAhead as error:
-            text = str(error)
-            self.replica.scheduler.call_soon(lambda: done(AbsorbResult(0, [], {}, text)))
+            self.replica.scheduler.call_soon(partial(done, AbsorbResult(failed=str(error))))
             return
-        group, changed = self.replica.log.group, 0
+        group = self.replica.log.group
+        changed = 0
         gone: list[tuple[str, str]] = []
-        logged: list[list[Any]] = []
-        for entry, error in unread:
-            if self.replica.quarantine.keep(entry[0], entry[1], 0, entry[2], error):
-                logged.append(entry)
+        logged = [
+            entry
+            for entry, error in unread
+            if self.replica.quarantine.keep(entry[0], entry[1], 0, entry[2], error)
+        ]
         for entry, state in taken:
             name, key, _ = entry
             if not isinstance(state, dict) and self.replica.merger.is_dead(name, key, state):
@@ -126,14 +131,14 @@ class ExchangeStates:
         With an outdated ring it may not: peers already leave out the keys that it no longer owns.
         """
         progress = self.replica.progress
-        return self.replica.key_owners.epoch >= progress.newest_epoch and progress.covers(cut)
+        is_current = self.replica.key_owners.epoch >= progress.newest_epoch
+        return is_current and covers(progress.applied, cut)
 
     def _cut_of(self, gone: list[tuple[str, str]]) -> Vector:
         """Return the part of this host's cut that is valid for all of these keys."""
         cut = self.replica.merger.collected
         for name, key in gone:
-            held = self.replica.key_states.store(name)
-            cut = self.replica.merger.known_of(held, key, cut)
+            cut = self.replica.merger.known_of(self.replica.key_states.store(name), key, cut)
         return dict(cut)
 
     def barrier(self, done: Callable[[], None]) -> None:
@@ -160,12 +165,10 @@ class ExchangeStates:
 
     def advance(self, vector: Vector, done: Callable[[], None]) -> None:
         """Record that an exchange has delivered all of this host's updates up to `vector`."""
-        progress, group = self.replica.progress, self.replica.log.group
-        notification = {
-            actor: seq
-            for actor, seq in vector.items()
-            if actor != self.replica.writer.actor and seq > progress.seen.get(actor, 0)
-        }
+        progress = self.replica.progress
+        group = self.replica.log.group
+        notification = beyond(vector, progress.seen)
+        notification.pop(self.replica.writer.actor, None)
         if not notification:
             self.replica.scheduler.call_soon(done)
             return
@@ -179,9 +182,10 @@ class ExchangeStates:
 
 def state_or_cut(wire: Any) -> KeyState | Vector:
     """Decode a key state, or the cut of a `["gone", cut]` marker. Raises `Malformed`."""
-    if isinstance(wire, list) and wire[:1] == [GONE]:
-        parts = cast(list[Any], wire)
-        if len(parts) != 2:
+    match as_list(wire):
+        case [kind, cut] if kind == GONE:
+            return vector_from(cut)
+        case [kind, *_] if kind == GONE:
             raise Malformed("a gone state must be ['gone', cut]")
-        return vector_from(parts[1])
-    return state_of(wire)
+        case _:
+            return state_of(wire)

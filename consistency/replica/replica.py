@@ -21,15 +21,18 @@ from quorate.consistency.replica.definitions import (
 )
 from quorate.consistency.replica.key_states import META, REMOVED_MAX_KEYS, STATE_TABLES
 from quorate.consistency.replica.local_writes import Update
-from quorate.consistency.replica.outgoing import HURRY_S, message
+from quorate.consistency.replica.outgoing import HURRY_S
 from quorate.consistency.replica.recipients import Routes
 from quorate.consistency.replica.redo_log import LOG_TABLES
 from quorate.consistency.replica.repair_merge import GONE
 from quorate.consistency.replica.states import KeyState, Vector
 from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, Placement, Ring
+from quorate.consistency.versions.vectors import covers
 from quorate.core.errors import ConfigError, Unavailable
 
 NOBODY: frozenset[int] = frozenset()
+BUSY_KEYS = 2_000
+"""This many unflushed keys postpone periodic exchanges, which would hash them all."""
 ABSENT = b"absent"
 LEAVING = "this host is leaving and has handed its keys over: ask another host; nothing was written"
 
@@ -82,7 +85,8 @@ class StoreReplica(ReplicaComponents):
 
     def purge(self, store: str) -> None:
         """Remove some rows of a deleted store. Without rows, remove it from `key_states`."""
-        held, disk = self.key_states.stores[store], self.key_states.disk
+        held = self.key_states.stores[store]
+        disk = self.key_states.disk
         keys = list(islice(held.keys(), REMOVED_MAX_KEYS))
         for key in keys:
             held.remove(key)
@@ -156,20 +160,21 @@ class StoreReplica(ReplicaComponents):
 
         If not, the writers are asked to lift their limit on progress notices to this host.
         """
-        covered = self.progress.covers(vector)
+        covered = covers(self.progress.applied, vector)
         if not covered and not self.key_owners.everywhere:
             self._hurry_writers(vector)
         return covered
 
     def _hurry_writers(self, vector: Mapping[int, int]) -> None:
-        now, progress = self.now(), self.progress
+        now = self.now()
+        progress = self.progress
         for actor, seq in vector.items():
             host = progress.actors.get(actor, self.host_id)
             if host == self.host_id or seq <= progress.seen.get(actor, 0):
                 continue
             if now - self._hurried_at.get(host, -HURRY_S) >= HURRY_S / 2:
                 self._hurried_at[host] = now
-                self.send(host, message("probe", id=0), False)  # the reply to probe 0 is ignored
+                self.post(host, "probe", id=0)  # the reply to probe 0 is ignored
 
     def read(self, store: str, key: str) -> KeyState | None:
         """Return a key's newest state. It is not yet synced if its `lsn` exceeds `synced_lsn`."""
@@ -185,7 +190,7 @@ class StoreReplica(ReplicaComponents):
     def nothing_alive(self, store: str, key: str) -> None:
         """Remove a key from the listing index if a reader has found it to be deleted."""
         state = self.read(store, key)
-        if state is not None and state.is_dead:
+        if state and state.is_dead:
             self.key_states.store(store).order.on_dead(key)
 
     def keys_under(self, store: str, prefix: str, after: str = "", limit: int = 512) -> list[str]:
@@ -265,7 +270,7 @@ class StoreReplica(ReplicaComponents):
         """Ask every member for its latest sequence numbers. Replies trigger `hooks.on_fresh`."""
         number = self.freshness.ask()
         for host in self.others():
-            self.send(host, message("probe", id=number), False)
+            self.post(host, "probe", id=number)
 
     # --- for exchanges and moves ------------------------------------------------------------------
 
@@ -287,7 +292,8 @@ class StoreReplica(ReplicaComponents):
 
     def retain(self, store: str, key: str, until: float) -> None:
         """Keep this host's copy of a key that it does not own until a monotonic time."""
-        retained, partition = self.key_states.store(store).retained, self.partition_of(store, key)
+        retained = self.key_states.store(store).retained
+        partition = self.partition_of(store, key)
         retained[partition] = max(until, retained.get(partition, 0.0))
 
     def in_use(self, store: str, partition: int) -> bool:
@@ -314,15 +320,16 @@ class StoreReplica(ReplicaComponents):
     @property
     def busy(self) -> bool:
         """Whether so much is unflushed that periodic exchanges should be postponed."""
-        return self.key_states.unsettled_keys >= self.config.busy_keys
+        return self.key_states.unsettled_keys >= BUSY_KEYS
 
     def buried(self) -> Vector:
         """Return the highest known sequence number of each lost actor that this host lags on.
 
         The result is empty until every peer has reported under the current ring.
         """
-        ring, others = self.ring, self.key_owners.others()
-        if ring is None or ring.before is not None:
+        ring = self.ring
+        others = self.key_owners.others()
+        if ring is None or ring.is_moving:
             return {}
         # Former actors of this host count too: after a rollback, others have more of them.
         return self.progress.buried([self.identity.actor], others, ring.epoch)
@@ -359,7 +366,7 @@ class StoreReplica(ReplicaComponents):
 
     def export(self, store: str, key: str) -> Any | None:
         state = self.key_states.store(store).load(key)
-        return None if state is None else state.wire()
+        return state and state.wire()
 
     def export_or_cut(self, store: str, key: str) -> Any | None:
         """Return a key's state or, if the key was deleted, the cut that removes stale copies."""
@@ -375,14 +382,14 @@ class StoreReplica(ReplicaComponents):
     def known(self, store: str, key: str) -> Any | None:
         self.exchange.join_parts_of(store, key)
         state = self.key_states.store(store).load(key)
-        return None if state is None else large_updates.seen_of(state)
+        return state and large_updates.seen_of(state)
 
     def part(
         self, store: str, key: str, bytes_max: int, after: Place, seen: Any | None
     ) -> tuple[Any, Place | None] | None:
         """A part of a long state, see `merkle.ports.Replica`. Raises `Malformed`."""
         state = self.key_states.store(store).load(key)
-        return None if state is None else large_updates.part_of(state, bytes_max, after, seen)
+        return state and large_updates.part_of(state, bytes_max, after, seen)
 
     def absorb(self, entries: list[list[Any]], done: Callable[[AbsorbResult], None]) -> None:
         """Join states from an exchange; see `merkle.ports.Replica`."""

@@ -10,9 +10,11 @@ A register's context dicts are shared and must not be modified in place.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 from quorate.consistency.crdt import Crdt, decode
+from quorate.consistency.versions.vectors import covers, join_into
+from quorate.core.structures.shapes import as_list, is_dict, is_list
 from quorate.core.structures.tuples import maker
 from quorate.core.values import codec
 from quorate.core.values.codec import Malformed
@@ -50,10 +52,10 @@ class RegisterState:
     __slots__ = ("context", "digest", "entries", "lsn")
     kind = REGISTER
 
-    def __init__(self, entries: list[RegisterEntry], context: Vector, lsn: int = 0) -> None:
+    def __init__(self, entries: list[RegisterEntry], context: Vector) -> None:
         self.entries = entries
         self.context = context
-        self.lsn = lsn
+        self.lsn = 0
         """The commit group of the last change; synced when the replica's `synced_lsn` is at it."""
         self.digest: int | None = None
         """The key's digest in the Merkle tree, or None if it is not in the tree yet."""
@@ -82,9 +84,11 @@ class RegisterState:
 
     def merge(self, entries: list[RegisterEntry], context: Vector) -> bool:
         """Join with another state; True if anything changed."""
-        mine, own = self.entries, self.context
+        mine = self.entries
+        own = self.context
         if len(entries) == 1 == len(mine):  # common case: the new entry overwrites the only one
-            old, new = mine[0], entries[0]
+            old = mine[0]
+            new = entries[0]
             if old.seq <= context.get(old.actor, 0) and own.get(new.actor, 0) < new.seq:
                 self.entries = entries
                 self.context = joined(own, context)
@@ -92,7 +96,8 @@ class RegisterState:
         return self._merge_all(entries, context)
 
     def _merge_all(self, entries: list[RegisterEntry], context: Vector) -> bool:
-        mine, own = self.entries, self.context
+        mine = self.entries
+        own = self.context
         kept = [
             entry
             for entry in mine
@@ -149,12 +154,12 @@ class CrdtState:
 
     __slots__ = ("borrowers", "crdt", "deps", "digest", "kind", "lsn", "stamp")
 
-    def __init__(self, crdt: Crdt, stamp: int, deps: Vector | None = None, lsn: int = 0) -> None:
+    def __init__(self, crdt: Crdt, stamp: int, deps: Vector | None = None) -> None:
         self.crdt = crdt
         self.kind = crdt.kind
         self.stamp = stamp
         self.deps = deps or {}
-        self.lsn = lsn
+        self.lsn = 0
         self.digest: int | None = None
         self.borrowers: tuple[object, ...] = ()
         """The holders of forks of `crdt`. A change must use `writable`, except that of a counter,
@@ -173,7 +178,8 @@ class CrdtState:
 
     def covered_by(self, cut: Mapping[int, int]) -> bool:
         """Whether every dot that was ever seen here is within `cut`."""
-        context, beside = self.crdt.context, False
+        context = self.crdt.context
+        beside = False
         for actor in context.spans:
             if actor >= BESIDE_LOGS:
                 beside = True
@@ -234,9 +240,7 @@ def joined(one: Vector, other: Vector) -> Vector:
     else:
         return other
     result = dict(one)
-    for actor, seq in other.items():
-        if seq > result.get(actor, 0):
-            result[actor] = seq
+    join_into(result, other)
     return result
 
 
@@ -247,11 +251,6 @@ def meet(vectors: Iterable[Vector]) -> Vector:
     for vector in rest:
         found = {actor: min(seq, vector[actor]) for actor, seq in found.items() if actor in vector}
     return found
-
-
-def covers[K: (int, str)](vector: Mapping[K, int], other: Mapping[K, int]) -> bool:
-    """Return whether `vector` includes every update of `other`."""
-    return all(vector.get(actor, 0) >= seq for actor, seq in other.items())
 
 
 def flat[K: (int, str)](vector: Mapping[K, int]) -> list[K | int]:
@@ -271,40 +270,37 @@ def from_flat(parts: Sequence[Any]) -> dict[Any, int]:
 
 def vector_of(value: Any) -> Vector:
     """A vector from its flat list. Raises `Malformed`."""
-    if not isinstance(value, list) or len(cast("list[Any]", value)) % 2:
+    if not is_list(value) or len(value) % 2:
         raise Malformed("a vector must be a list of actor, seq pairs")
-    numbers = cast("list[Any]", value)
-    for number in numbers:
+    for number in value:
         if type(number) is not int or not 0 < number < 1 << 63:
             raise Malformed(f"a vector holds {number!r} where an actor or a sequence must be")
-    return from_flat(numbers)
+    return from_flat(value)
 
 
 def deps_of(value: Any) -> Vector:
     """Parse dependencies from a flat list, which may include `GROUP`. Raises `Malformed`."""
-    if isinstance(value, list) and cast("list[Any]", value)[:1] == [GROUP]:
-        strong, rest = cast("list[Any]", value)[1:2], cast("list[Any]", value)[2:]
-        return {GROUP: vector_of([1, *strong])[1], **vector_of(rest)}
+    if is_list(value) and value[:1] == [GROUP]:
+        return {GROUP: vector_of([1, *value[1:2]])[1], **vector_of(value[2:])}
     return vector_of(value)
 
 
 def vector_from(value: Any) -> Vector:
     """A vector from a message: a map, or a flat list. Raises `Malformed`."""
-    if isinstance(value, list):
+    if is_list(value):
         return vector_of(value)
-    if not isinstance(value, dict):
+    if not is_dict(value):
         raise Malformed("a vector must be a map of actor to sequence")
-    vector = cast("dict[Any, Any]", value)
-    for actor, seq in vector.items():
+    for actor, seq in value.items():
         if type(actor) is not int or type(seq) is not int or actor <= 0 or seq < 0:
             raise Malformed("a vector must be a map of actor to sequence")
-    return cast("Vector", vector)
+    return value
 
 
 def entry_of(row: Any) -> RegisterEntry:
     """Parse an untrusted register entry. Raises `Malformed`."""
-    if isinstance(row, list) and len(cast("list[Any]", row)) == 5:
-        actor, seq, stamp, value, deps = cast("list[Any]", row)
+    if is_list(row) and len(row) == 5:
+        actor, seq, stamp, value, deps = row
         if (
             type(actor) is type(seq) is type(stamp) is int
             and 0 < actor < 1 << 63
@@ -318,14 +314,14 @@ def entry_of(row: Any) -> RegisterEntry:
 
 def state_of(wire: Any) -> KeyState:
     """A key's state from its wire form. Raises `Malformed`, `UnknownType`."""
-    parts = cast("list[Any]", wire) if isinstance(wire, list) else []
+    parts = as_list(wire)
     if len(parts) not in (3, 4) or not isinstance(parts[0], str):
         raise Malformed("a key's state must be [kind, ...] with three or four parts")
     if parts[0] == REGISTER and len(parts) == 3:
         rows = parts[1]
-        if not isinstance(rows, list) or len(cast("list[Any]", rows)) > ENTRIES_MAX:
+        if not is_list(rows) or len(rows) > ENTRIES_MAX:
             raise Malformed("a register's entries must be a list")
-        entries = sorted(entry_of(row) for row in cast("list[Any]", rows))
+        entries = sorted(map(entry_of, rows))
         context = vector_of(parts[2])
         if any(e.seq > context.get(e.actor, 0) for e in entries):
             raise Malformed("a register's context does not cover its entries")

@@ -56,7 +56,7 @@ class Collector:
         and a later delete must win over them when it returns.
         """
         ring = self.key_owners.ring
-        if ring is None or ring.before is not None or self.host_id not in ring.hosts:
+        if ring is None or ring.is_moving or self.host_id not in ring.hosts:
             return {}
         members = (self.host_id, *self.key_owners.others())
         return self.progress.stable(self.host_id, members, ring.epoch)
@@ -67,10 +67,13 @@ class Collector:
             return
         stores = self.key_states.stores.values()
         if not self._todo and any(held.candidates for held in stores):
-            cut, marked = self.cut(), sum(held.marked for held in stores)
+            cut = self.cut()
+            marked = sum(held.marked for held in stores)
             if not cut or ((cut, marked) == (self._cut, self._marked) and not self._put_off):
                 return
-            self._cut, self._marked, self._put_off = cut, marked, False
+            self._cut = cut
+            self._marked = marked
+            self._put_off = False
             self._todo.extend((held, key) for held in stores for key in held.candidates)
         self._vain_keys = 0
         self._slice()
@@ -100,8 +103,7 @@ class Collector:
         self._stopped = True
 
     def _collect(self, held: StoreStates, key: str) -> None:
-        state = held.load(key)
-        if state is None:
+        if (state := held.load(key)) is None:
             held.not_collectable(key)
             return
         cut = self.merger.known_of(held, key, self._cut)
@@ -113,13 +115,11 @@ class Collector:
             self.merger.adopt(cut)  # before anything is removed
             held.remove(key)
             self.collected_keys += 1
-            return
-        if isinstance(state, RegisterState):
+        elif isinstance(state, RegisterState):
             alive = [e for e in state.entries if e.value is not None]
             if covered and len(alive) < len(state.entries):
                 self.merger.adopt(cut)  # a tombstone beside siblings
                 state.entries = alive
                 self.merger.changed(held, key, state, state.lsn)
-            return
-        if not state.is_dead:
+        elif not state.is_dead:
             held.not_collectable(key)

@@ -9,14 +9,15 @@ Ravishankar, 1998). When a host joins or leaves, only the partitions that it gai
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable
 from functools import lru_cache
 from hashlib import blake2b
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple
 from zlib import crc32
 
 from quorate.consistency.merkle.tree import PAGES
 from quorate.core.errors import UsageError
+from quorate.core.structures.shapes import is_dict, is_int, is_list_or_tuple
 
 PARTITIONS = PAGES
 TOGETHER = "quorate."
@@ -69,6 +70,15 @@ class Ring(NamedTuple):
     hosts: tuple[str, ...]
     before: tuple[str, ...] | None = None
 
+    @property
+    def is_moving(self) -> bool:
+        return self.before is not None
+
+    @property
+    def holders(self) -> set[str]:
+        """The hosts that own data, or owned it before the present move."""
+        return {*self.hosts, *(self.before or ())}
+
     @classmethod
     def of(cls, epoch: int, hosts: Iterable[str], before: Iterable[str] | None = None) -> Ring:
         """A ring of these hosts in any order. Raises UsageError where `from_plain` would."""
@@ -88,41 +98,36 @@ class Ring(NamedTuple):
     @classmethod
     def from_plain(cls, plain: Any) -> Ring:
         """Parse and validate an untrusted record. Raises `UsageError`."""
-        if not isinstance(plain, dict):
+        if not is_dict(plain):
             raise UsageError(f"a ring is a map, not {type(plain).__name__}")
-        record = cast("dict[object, object]", plain)
-        if set(record) != {"epoch", "hosts", "before"}:
+        if set(plain) != {"epoch", "hosts", "before"}:
             raise UsageError("a ring has exactly the fields epoch, hosts and before")
-        epoch = record["epoch"]
-        if type(epoch) is not int or not 0 <= epoch <= EPOCH_MAX_RINGS:
+        epoch = plain["epoch"]
+        if not is_int(epoch, 0, EPOCH_MAX_RINGS):
             raise UsageError("a ring's epoch is an integer from 0 to 2**53")
-        before = record["before"]
+        before = plain["before"]
         return cls(
             epoch,
-            _hosts(record["hosts"], "hosts"),
+            _hosts(plain["hosts"], "hosts"),
             None if before is None else _hosts(before, "before"),
         )
 
 
 def _hosts(value: object, field: str) -> tuple[str, ...]:
-    if not isinstance(value, list | tuple):
+    if not is_list_or_tuple(value):
         raise UsageError(f"a ring's {field} is a list of host ids")
-    rows = cast("Sequence[object]", value)
-    if len(rows) > HOSTS_MAX_HOSTS:
-        raise UsageError(f"a ring's {field} names {len(rows)} hosts; {HOSTS_MAX_HOSTS} at most")
-    hosts: set[str] = set()
-    for row in rows:
-        if not isinstance(row, str) or not row or not _encodable(row):
-            raise UsageError(f"a ring's {field} holds something that is not a host id")
-        hosts.add(row)
-    if len(hosts) != len(rows):
+    if len(value) > HOSTS_MAX_HOSTS:
+        raise UsageError(f"a ring's {field} names {len(value)} hosts; {HOSTS_MAX_HOSTS} at most")
+    if not all(map(_is_host_id, value)):
+        raise UsageError(f"a ring's {field} holds something that is not a host id")
+    if len(set(value)) != len(value):
         raise UsageError(f"a ring's {field} names a host twice")
-    return tuple(sorted(hosts))
+    return tuple(sorted(value))
 
 
-def _encodable(host: str) -> bool:
+def _is_host_id(host: object) -> bool:
     try:
-        return len(host.encode()) <= HOST_ID_MAX_BYTES
+        return isinstance(host, str) and 0 < len(host.encode()) <= HOST_ID_MAX_BYTES
     except UnicodeEncodeError:
         return False
 
@@ -135,7 +140,7 @@ def weights(host: str) -> tuple[int, ...]:
     """The weight of a host in each of the 256 partitions: 64 bits of BLAKE2b each."""
     name = host.encode()
     return tuple(
-        int.from_bytes(blake2b(name + b"\0" + bytes((partition,)), digest_size=8).digest(), "big")
+        int.from_bytes(blake2b(name + b"\0" + bytes((partition,)), digest_size=8).digest())
         for partition in range(PARTITIONS)
     )
 
@@ -166,9 +171,7 @@ def _rankings(hosts: tuple[str, ...]) -> tuple[tuple[str, ...], ...]:
 def _table(hosts: tuple[str, ...], before: tuple[str, ...] | None, replicas: int) -> _Table:
     now = tuple(ranked[:replicas] for ranked in _rankings(hosts))
     then = now if before is None else tuple(r[:replicas] for r in _rankings(before))
-    both = tuple(
-        a + tuple(host for host in b if host not in a) for a, b in zip(now, then, strict=True)
-    )
+    both = tuple(tuple(dict.fromkeys(a + b)) for a, b in zip(now, then, strict=True))
     return _Table(now, then, both)
 
 
@@ -178,7 +181,7 @@ class Placement:
     def __init__(self, ring: Ring) -> None:
         self.ring = ring
         self._tables: dict[int, _Table] = {}
-        self._sets: dict[tuple[str, ...], frozenset[int]] = {}
+        self._sets: dict[tuple[str, str, int], frozenset[int]] = {}
 
     def owners(self, partition: int, replicas: int) -> tuple[str, ...]:
         """The owners under the present hosts."""
@@ -194,38 +197,30 @@ class Placement:
 
     def owned(self, host: str, replicas: int) -> frozenset[int]:
         """The partitions that `host` owns."""
-        table = self._table(replicas).owners
-        return self._where(("owned", host, str(replicas)), lambda p: host in table[p])
+        return self._partitions("owners", host, replicas)
 
     def held(self, host: str, replicas: int) -> frozenset[int]:
         """The partitions whose updates go to `host`: owned now, or under `before`."""
-        table = self._table(replicas).destinations
-        return self._where(("held", host, str(replicas)), lambda p: host in table[p])
+        return self._partitions("destinations", host, replicas)
 
     def gained(self, host: str, replicas: int) -> frozenset[int]:
         """The partitions that `host` owns and did not own under `before`."""
-        table = self._table(replicas)
-        return self._where(
-            ("gained", host, str(replicas)),
-            lambda p: host in table.owners[p] and host not in table.former[p],
-        )
+        return self.owned(host, replicas) - self._partitions("former", host, replicas)
 
     def shared(self, one: str, other: str, replicas: int) -> frozenset[int]:
         """The partitions whose updates go to both hosts."""
-        table = self._table(replicas).destinations
-        return self._where(
-            ("shared", one, other, str(replicas)), lambda p: one in table[p] and other in table[p]
-        )
+        return self.held(one, replicas) & self.held(other, replicas)
 
-    def _where(self, name: tuple[str, ...], holds: Callable[[int], bool]) -> frozenset[int]:
-        found = self._sets.get(name)
-        if found is None:
-            found = self._sets[name] = frozenset(p for p in range(PARTITIONS) if holds(p))
-        return found
+    def _partitions(self, column: str, host: str, replicas: int) -> frozenset[int]:
+        """Return the partitions for which that column of the table names `host`."""
+        key = column, host, replicas
+        if key not in self._sets:
+            rows = enumerate(getattr(self._table(replicas), column))
+            self._sets[key] = frozenset(partition for partition, hosts in rows if host in hosts)
+        return self._sets[key]
 
     def _table(self, replicas: int) -> _Table:
         table = self._tables.get(replicas)
         if table is None:
-            ring = self.ring
-            table = self._tables[replicas] = _table(ring.hosts, ring.before, replicas)
+            table = self._tables[replicas] = _table(self.ring.hosts, self.ring.before, replicas)
         return table

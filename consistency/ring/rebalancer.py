@@ -16,10 +16,13 @@ from quorate.consistency.ring.ports import HostReport
 from quorate.consistency.ring.repair_schedule import RepairSchedule
 from quorate.consistency.ring.shard_acquisition import ShardAcquisition
 from quorate.consistency.ring.shard_release import ShardRelease
+from quorate.core.structures.dicts import without_empty
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.values.codec import Malformed
 
 __all__ = ["Rebalancer", "RebalancerConfig", "RebalancerHooks"]
+TICK_S = 0.25
+"""The interval between checks for pending work."""
 NAMED_HOSTS_MAX = 3
 
 
@@ -39,8 +42,7 @@ class Rebalancer:
 
     def start(self) -> None:
         """Start ticking, with the ring that the replica last used."""
-        ring = self._context.data.ring
-        if ring is not None:
+        if ring := self._context.data.ring:
             self.on_ring(ring)
         self._on_tick()
 
@@ -52,8 +54,7 @@ class Rebalancer:
     def _on_tick(self) -> None:
         if not self._context.running:
             return
-        tick_s = self._context.config.tick_s
-        self._timer = self._context.scheduler.call_later(tick_s, self._on_tick)
+        self._timer = self._context.scheduler.call_later(TICK_S, self._on_tick)
         self.acquisition.work()
         self.release.work()
         self.maintenance.work()
@@ -64,9 +65,9 @@ class Rebalancer:
     def on_ring(self, ring: Ring) -> None:
         """Adopt a ring, unless the rebalancer or the replica already knows a newer one."""
         context = self._context
-        if context.data.ring is not None and ring.epoch < context.data.ring.epoch:
+        if context.data.ring and ring.epoch < context.data.ring.epoch:
             return
-        if context.placement is not None and ring.epoch <= context.placement.ring.epoch:
+        if context.placement and ring.epoch <= context.placement.ring.epoch:
             return
         context.placement = placement = Placement(ring)
         self.release.on_ring(placement)
@@ -88,7 +89,7 @@ class Rebalancer:
             self.maintenance.on_peer_up(peer)
         elif not up:
             context.up.discard(peer)
-            context.down_since.setdefault(peer, context.clock.monotonic())
+            context.down_since.setdefault(peer, context.now())
 
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
         """Handle a `rescanned` message. Raises `UsageError` if it is malformed."""
@@ -124,14 +125,16 @@ class Rebalancer:
 
     def absent_holders(self) -> list[list[str]]:
         """Return the distinct results of `orphaned_by` for the shards of existing stores."""
-        absent, counts = self.acquisition.absent, set(self._context.data.stores().values())
+        absent = self.acquisition.absent
+        counts = set(self._context.data.stores().values())
         shards = {shard for theirs in absent.orphans.values() for shard in theirs}
         holders = {absent.holders(shard) for shard in shards if shard[0] in counts}
         return sorted(map(sorted, holders))
 
     def depends_on(self, host: str) -> bool:
         """Return whether `host` is the only member that holds some shard of an existing store."""
-        context, placement = self._context, self._context.placement
+        context = self._context
+        placement = self._context.placement
         if placement is None or len(context.members) < 2:  # the last member cannot be removed
             return False
         return any(
@@ -143,13 +146,12 @@ class Rebalancer:
     def rescan_fields(self) -> dict[str, Any]:
         """Return what a new owner must learn along with this host's `rescanned` message."""
         orphans = missing_shards.to_plain(self.acquisition.absent.orphans)
-        fields = {"orphans": orphans, "refill": self._context.data.refill}
-        return {name: value for name, value in fields.items() if value}
+        return without_empty({"orphans": orphans, "refill": self._context.data.refill})
 
     def report(self) -> HostReport:
         """Return the status to send to the coordinator every second and after `hooks.on_ready`."""
         placement = self._context.placement
-        epoch = 0 if placement is None else placement.ring.epoch
+        epoch = placement.ring.epoch if placement else 0
         return HostReport(epoch, self.acquisition.done, self.leaving)
 
     def drain(self, done: Callable[[], None]) -> None:
@@ -182,12 +184,11 @@ class Rebalancer:
         if not self._drained or placement is None:
             return
         ring = placement.ring
-        gone = ring.before is None and ring.hosts and self._context.host_id not in ring.hosts
-        if not gone:
+        if ring.is_moving or not ring.hosts or self._context.host_id in ring.hosts:
             return
         if not self.release.gives:
             self._make_updates(False)  # otherwise some update would always be in flight
-        if any(self._context.data.unpushed(host) for host in ring.hosts):
+        if any(map(self._context.data.unpushed, ring.hosts)):
             return
         self._context.data.settle()
         if self.release.handed_over():
@@ -217,15 +218,13 @@ def _why_blocked(context: RingContext, release: ShardRelease) -> str:
     why = {report.peer: report.why for report in context.reports if report.why}
     found: list[str] = []
     for host in others:
-        lacks = _lacks(context, placement, release, host)
-        if lacks is not None and len(found) < NAMED_HOSTS_MAX:
+        if lacks := _lacks(context, placement, release, host):
             away = "" if host in context.up else " (out of reach)"
             because = f" ({why[host]})" if host in why else ""
             found.append(f"host {host!r}{away} is not known to have {lacks}{because}")
     if found:
-        return "; ".join(found)
-    unheard = [host for host in others if host not in context.up]
-    if unheard:
+        return "; ".join(found[:NAMED_HOSTS_MAX])
+    if unheard := [host for host in others if host not in context.up]:
         return f"{', '.join(map(repr, unheard))} cannot be reached from here"
     return (
         "the Raft group has not reassigned the keys yet; check that it has a leader and a majority"
@@ -236,12 +235,10 @@ def _lacks(
     context: RingContext, placement: Placement, release: ShardRelease, host: str
 ) -> str | None:
     """Describe some data that `host` needs before this host can leave, or return None."""
-    made = context.data.unpushed_key(host)
-    if made is not None:
+    if made := context.data.unpushed_key(host):
         return f"the last update made here of store {made[0]!r}, key {made[1]!r}"
-    stray = _stray(context, placement, release, host)
-    if stray is not None:
-        return f"store {stray[0]!r}, key {stray[1]!r}"
+    if stray := _stray(context, placement, release, host):
+        return stray
     return (
         "the updates that this host has not yet written to disk"
         if context.data.unpushed(host)
@@ -251,10 +248,10 @@ def _lacks(
 
 def _stray(
     context: RingContext, placement: Placement, release: ShardRelease, host: str
-) -> tuple[str, str] | None:
-    """Return (store, key) of the first local key that `host` has yet to take over."""
+) -> str | None:
+    """Name the first local key that `host` has yet to take over."""
     for store, replicas in context.data.stores().items():
-        if placement.ring.before is not None:
+        if placement.ring.is_moving:
             lacking = placement.gained(host, replicas)
         elif context.host_id not in placement.ring.hosts:
             lacking = release.lacking(host, store)
@@ -263,5 +260,6 @@ def _stray(
         tree = context.data.tree(store)
         for partition in sorted(lacking):
             if buckets := tree.used_buckets(partition):
-                return store, min(key for key, _ in context.data.bucket(store, buckets[0]))
+                key, _ = min(context.data.bucket(store, buckets[0]))
+                return f"store {store!r}, key {key!r}"
     return None

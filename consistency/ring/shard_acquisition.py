@@ -16,8 +16,8 @@ from their other owners. It does not wait for unreachable members, unless they h
 from __future__ import annotations
 
 from quorate.consistency.merkle.initiator import Report
-from quorate.consistency.ring.context import RingContext
-from quorate.consistency.ring.missing_shards import NO_SHARDS, AbsentMembers, ByMember
+from quorate.consistency.ring.context import SYNCS_MAX, PeerBackoff, RingContext
+from quorate.consistency.ring.missing_shards import NO_SHARDS, AbsentMembers, ByMember, merged
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring, Shard
 from quorate.consistency.ring.ports import EMPTY
 
@@ -44,7 +44,7 @@ class ShardAcquisition:
         self._running: set[str] = set()
         self._helped: set[str] = set()
         self._compared: set[str] = set()
-        self._retry_at: dict[str, float] = {}
+        self._backoff = PeerBackoff(context)
         self.absent = AbsentMembers(context, self._on_absent_changed)
         self._reported_epoch = 0
         self.given_up = self.moves = 0
@@ -59,7 +59,8 @@ class ShardAcquisition:
         return partition in ready
 
     def _ready_partitions(self, replicas: int) -> frozenset[int]:
-        placement, host = self._context.placement, self._context.host_id
+        placement = self._context.placement
+        host = self._context.host_id
         if placement is None:
             return frozenset()
         held = placement.held(host, replicas)
@@ -90,16 +91,15 @@ class ShardAcquisition:
 
     def on_ring(self, placement: Placement) -> None:
         """Follow a newer ring."""
-        ring, host = placement.ring, self._context.host_id
+        ring = placement.ring
+        host = self._context.host_id
         self._epoch = ring.epoch
         self._pending, self._numbers, self._inherited = NO_SHARDS, frozenset(), {}
         self._add_replica_counts(placement)
         self._everyone = self._all_members(ring)
         self._members = set(self._everyone)
-        for collection in (self._asked_at, self._retry_at, self._refills):
-            collection.clear()
-        self._helped.clear()
-        self._compared.clear()
+        for kept in (self._asked_at, self._backoff, self._refills, self._helped, self._compared):
+            kept.clear()
         self.absent.on_ring(lambda shard: host in placement.former(shard[1], shard[0]))
         self._stop_waiting_for_former_members()
         self.moves += bool(self._pending)
@@ -107,11 +107,11 @@ class ShardAcquisition:
 
     def on_caught_up(self) -> None:
         """Plan the refill under the current ring. A host that it does not name needs none."""
-        context, placement = self._context, self._context.placement
-        if not context.data.refill:
+        placement = self._context.placement
+        if not self._context.data.refill:
             return
-        ring = Ring(0, ()) if placement is None else placement.ring
-        if context.host_id not in (*ring.hosts, *(ring.before or ())):
+        ring = placement.ring if placement else Ring(0, ())
+        if self._context.host_id not in ring.holders:
             self._end_refill()
         if placement is not None:
             self.on_ring(placement)
@@ -119,7 +119,7 @@ class ShardAcquisition:
     def _end_refill(self) -> None:
         self._context.data.end_refill()
         self._ready.clear()
-        self._context.hooks.on_ready(self._epoch)
+        self._announce()
 
     def _add_replica_counts(self, placement: Placement) -> None:
         """Plan the shards of replica counts that are new, as happens when a store is defined."""
@@ -153,12 +153,14 @@ class ShardAcquisition:
 
     def _on_absent_changed(self) -> None:
         if self.done:
-            self._context.hooks.on_ready(self._epoch)
+            self._announce()
+
+    def _announce(self) -> None:
+        self._context.hooks.on_ready(self._epoch)
 
     def _all_members(self, ring: Ring) -> frozenset[str]:
         """Return the other hosts that may make updates or own data."""
-        hosts = self._context.members.union(ring.hosts, ring.before or ())
-        return hosts - {self._context.host_id}
+        return (self._context.members | ring.holders) - {self._context.host_id}
 
     def on_rescanned(self, peer: str, epoch: int, orphans: ByMember, refill: str) -> None:
         """Note that `peer` has pushed its log again under the ring of `epoch`.
@@ -171,8 +173,7 @@ class ShardAcquisition:
         """
         if epoch != self._epoch:
             return
-        for member, shards in orphans.items():
-            self._inherited[member] = self._inherited.get(member, NO_SHARDS) | shards
+        self._inherited = merged(self._inherited, orphans)
         self._members.discard(peer)
         self._refills[peer] = refill
         self.absent.on_spoke(peer)
@@ -181,7 +182,7 @@ class ShardAcquisition:
     def add_orphans(self, orphans: ByMember) -> None:
         """Record shards of this host whose data may exist only on the given members."""
         self._record_absent({}, orphans)
-        self._context.hooks.on_ready(self._epoch)
+        self._announce()
 
     def _record_absent(self, unheard: ByMember, orphans: ByMember) -> None:
         self.absent.add(unheard, orphans)
@@ -193,10 +194,14 @@ class ShardAcquisition:
 
     def work(self) -> None:
         """Do whatever is possible now. Called at every tick and after every event."""
-        context, placement = self._context, self._context.placement
-        if not context.running or placement is None or placement.ring.epoch != self._epoch:
-            return
-        if context.hooks.is_behind:
+        context = self._context
+        placement = self._context.placement
+        if (
+            not context.running
+            or placement is None
+            or placement.ring.epoch != self._epoch
+            or context.hooks.is_behind
+        ):
             return
         if not context.numbers_of_replicas() <= self._numbers:
             self._add_replica_counts(placement)
@@ -204,14 +209,14 @@ class ShardAcquisition:
             self._ask_again()
         self.absent.work(placement)
         if self._pending:
-            self._sync()
+            self._sync(placement)
         if self._finished():
             self._finish()
         if context.data.refill and self.done:  # so the records of absent members are on disk
             self._end_refill()
 
     def _ask_again(self) -> None:
-        now = self._context.clock.monotonic()
+        now = self._context.now()
         for member in sorted(self._members & self._context.up):
             if now >= self._asked_at.get(member, now):
                 message = {"type": "st", "k": "rescan", "epoch": self._epoch}
@@ -221,7 +226,7 @@ class ShardAcquisition:
     def _everyone_spoke(self) -> bool:
         if self._context.data.refill:
             return self._members.isdisjoint(self._context.up)
-        return all(self._context.is_gone(member) for member in self._members)
+        return all(map(self._context.is_gone, self._members))
 
     def _sources(self) -> ByMember:
         """Return the former owners of the pending shards, each with the shards that it had."""
@@ -234,25 +239,17 @@ class ShardAcquisition:
         found.pop(self._context.host_id, None)
         return {peer: frozenset(shards) for peer, shards in found.items()}
 
-    def _sync(self) -> None:
+    def _sync(self, placement: Placement) -> None:
         counts = self._everyone_spoke()
         had = self._compared if counts else self._helped
-        now = self._context.clock.monotonic()
-        waiting = [
-            peer
-            for peer in self._sources()
-            if peer in self._context.up
-            and peer not in had | self._running
-            and now >= self._retry_at.get(peer, 0.0)
-        ]
+        busy = had | self._running
+        waiting = [p for p in self._sources() if p not in busy and self._backoff.allows(p)]
         self._context.rng.shuffle(waiting)
-        for peer in waiting[: max(0, self._context.config.syncs_max - len(self._running))]:
-            self._sync_with(peer, counts)
+        for peer in waiting[: max(0, SYNCS_MAX - len(self._running))]:
+            self._sync_with(peer, placement, counts)
 
-    def _sync_with(self, peer: str, counts: bool) -> None:
-        context, placement, epoch = self._context, self._context.placement, self._epoch
-        if placement is None:
-            return
+    def _sync_with(self, peer: str, placement: Placement, counts: bool) -> None:
+        epoch = self._epoch
         pending = self._pending
 
         def parts(replicas: int) -> frozenset[int]:
@@ -268,11 +265,11 @@ class ShardAcquisition:
                     if counts:
                         self._compared.add(peer)
                 else:
-                    self._retry_at[peer] = context.clock.monotonic() + context.config.retry_s
+                    self._backoff.on_failed(peer)
             self.work()
 
         self._running.add(peer)
-        context.sync(peer, parts, done)
+        self._context.sync(peer, parts, done)
 
     def _orphans(self, sources: ByMember) -> frozenset[Shard]:
         """Return the pending shards that were compared with no former owner that had them."""
@@ -308,19 +305,20 @@ class ShardAcquisition:
                 f"no former owner of {partitions} of {PARTITIONS} partitions is reachable: data "
                 "that only those hosts have is missing until one of them returns"
             )
+        host = self._context.host_id
         inherited = self._pending
-        if self._context.hooks.has_kept_data(self._context.host_id):  # it has what the others miss
-            inherited -= self._inherited.get(self._context.host_id, NO_SHARDS)
+        if self._context.hooks.has_kept_data(host):  # it has what the others miss
+            inherited -= self._inherited.get(host, NO_SHARDS)
         orphans = {
             member: awaited.get(member, NO_SHARDS)
             | self._inherited.get(member, NO_SHARDS) & inherited
-            for member in sorted({*sources, *self._inherited} - {self._context.host_id})
+            for member in sorted({*sources, *self._inherited} - {host})
         }
         self._record_absent(dict.fromkeys(sorted(self._members), self._pending), orphans)
         self._pending = NO_SHARDS
         self._ready.clear()
         self._reported_epoch = self._epoch
-        self._context.hooks.on_ready(self._epoch)
+        self._announce()
 
     def _report_loss(self, shards: frozenset[Shard]) -> None:
         """Name the stores with shards that existed only on lost disks, and are empty now."""

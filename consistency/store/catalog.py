@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.replica.conflict_feed import fingerprint
 from quorate.consistency.replica.definitions import RESOLVERS, STORE_NAME_BYTES_MAX, StoreDef
@@ -25,6 +25,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.submitter import Applied
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.results import is_failed
+from quorate.core.structures.shapes import as_dict, is_int, is_list
 
 NAMESPACE = "quorate"
 KEY_PREFIX = "store/"
@@ -33,6 +34,12 @@ KEY_PREFIX = "store/"
 def has_definitions(machine: Machine) -> bool:
     """Return whether the group has ever defined a store."""
     return bool(machine.kv_range(prefix=KEY_PREFIX, ns=NAMESPACE, limit=1))
+
+
+def stored_value(group: Group, key: str) -> Any:
+    """Return the value of one of quorate's own keys on this host, or None."""
+    row = group.machine.kv_get(key, NAMESPACE)
+    return row and record_of(row).value
 
 
 class Catalog:
@@ -95,10 +102,12 @@ class Catalog:
         """Adopt the group's deletions, and return the storage names of the new ones."""
         deleted: list[str] = []
         for row in self._group.machine.kv_rows(KEY_PREFIX, NAMESPACE):
-            name, record = row.key.removeprefix(KEY_PREFIX), record_of(row).value
-            if name not in self.successors and isinstance(record, list):
-                public_name, successor = cast("list[str]", record)
-                self.successors[name], self._names[successor] = successor, public_name
+            name = row.key.removeprefix(KEY_PREFIX)
+            record = record_of(row).value
+            if name not in self.successors and is_list(record):
+                public_name, successor = record
+                self.successors[name] = successor
+                self._names[successor] = public_name
                 self._deleted_at[name] = row.mod_revision
                 self.agreed.pop(name, None)
                 deleted.append(name)
@@ -108,7 +117,8 @@ class Catalog:
         """Retire a store's storage name, once for each ID. Return whether the store existed."""
         suffix = fingerprint([name, request_id]).hex()
         stem = name.encode()[: STORE_NAME_BYTES_MAX - len(suffix) - 1].decode(errors="ignore")
-        current, successor = self.storage_name(name), f"{stem}~{suffix}"
+        current = self.storage_name(name)
+        successor = f"{stem}~{suffix}"
         if successor in self._names or self.peek(current) is None:
             return successor in self._names
         with suppress(Refused):  # a concurrent call has deleted it
@@ -118,13 +128,16 @@ class Catalog:
 
     def peek(self, name: str) -> StoreDef | None:
         """Return the definition in this host's copy of the group's state, if any."""
-        row = self._group.machine.kv_get(KEY_PREFIX + name, NAMESPACE)
-        return None if row is None else _definition(name, record_of(row).value)
+        return _definition(name, stored_value(self._group, KEY_PREFIX + name))
+
+    def find(self, name: str) -> StoreDef | None:
+        """Return the agreed definition, even if this host has not taken it yet."""
+        return self.agreed.get(name) or self.peek(name)
 
     def defined_at(self, name: str) -> int:
         """Return the revision of a store's definition, or 0 if this host does not know it."""
         row = self._group.machine.kv_get(KEY_PREFIX + name, NAMESPACE)
-        return 0 if row is None else row.mod_revision
+        return row.mod_revision if row else 0
 
     def refresh(self, merges: Callable[[str], Any]) -> list[StoreDef]:
         """Adopt the definitions that other hosts have made, and return the new ones.
@@ -135,11 +148,9 @@ class Catalog:
         fresh: list[StoreDef] = []
         for row in self._group.machine.kv_rows(KEY_PREFIX, NAMESPACE):
             name = row.key.removeprefix(KEY_PREFIX)
-            if name not in self.agreed:
-                definition = _definition(name, record_of(row).value)
-                if definition is not None:
-                    self.take(definition._replace(merge=merges(name)))
-                    fresh.append(self.agreed[name])
+            if name not in self.agreed and (definition := _definition(name, record_of(row).value)):
+                self.take(definition._replace(merge=merges(name)))
+                fresh.append(self.agreed[name])
         return fresh
 
     def take(self, definition: StoreDef) -> None:
@@ -150,7 +161,8 @@ class Catalog:
     def compare(self, wanted: StoreDef, agreed: StoreDef) -> None:
         """Raise `ConfigError` if `wanted` differs from the agreed definition."""
         for field in ("resolver", "replicas"):
-            mine, theirs = getattr(wanted, field), getattr(agreed, field)
+            mine = getattr(wanted, field)
+            theirs = getattr(agreed, field)
             if mine != theirs:
                 raise ConfigError(
                     f"store {wanted.name!r} was defined with {field}={theirs!r}, but this call "
@@ -159,7 +171,7 @@ class Catalog:
 
     async def agree(self, wanted: StoreDef, timeout_s: float) -> None:
         """Register the store with the group. Raises `ConfigError` or `Unavailable`."""
-        known = self.agreed.get(wanted.name) or self.peek(wanted.name)
+        known = self.find(wanted.name)
         if known is None:
             record = {"resolver": wanted.resolver, "replicas": wanted.replicas}
             try:
@@ -177,8 +189,9 @@ class Catalog:
 
 def _definition(name: str, value: Any) -> StoreDef | None:
     """Parse a record, or return None if this version does not understand it."""
-    record = cast("dict[str, Any]", value) if isinstance(value, dict) else {}
-    resolver, replicas = record.get("resolver"), record.get("replicas")
-    if resolver not in RESOLVERS or type(replicas) is not int or replicas < 1:
+    record = as_dict(value)
+    resolver = record.get("resolver")
+    replicas = record.get("replicas")
+    if resolver not in RESOLVERS or not is_int(replicas, 1):
         return None
     return StoreDef(name, resolver, None, replicas)

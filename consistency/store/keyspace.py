@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Mapping, Sequence
 from copy import copy
 from functools import partial
 from typing import NamedTuple
@@ -28,7 +28,7 @@ from quorate.core.errors import (
     WrongType,
 )
 
-EVERYTHING_SEEN = Past({})
+NO_PAST = Past({})
 
 Among = Sequence[bytes] | None
 """The only elements of a set that a read needs, or `EXACT` and the arguments of `Crdt.value_for`.
@@ -46,7 +46,7 @@ class UpdateRequest(NamedTuple):
     durable: bool = True
     on_partition: OnPartition = "continue"
     replicas: int | None = None
-    past: Past = EVERYTHING_SEEN
+    past: Past = NO_PAST
     """The updates that the writing host must have before it makes this one."""
     request_id: str = ""
     retry: Retry | None = None
@@ -63,7 +63,7 @@ class UpdateRequest(NamedTuple):
     @property
     def after(self) -> Past:
         """The updates that this update causally follows."""
-        return self.past if self.session is None else self.session.past
+        return self.session.past if self.session else self.past
 
 
 class Keyspace:
@@ -73,7 +73,8 @@ class Keyspace:
         self.plane = plane
         self.name = definition.name
         self.called = f"store {plane.catalog.public_name(self.name)!r}, key"
-        self.definition = definition
+        self.state = partial(plane.replica.read, self.name)
+        """Returns the state of a key in this host's replica, or None."""
         self.merger: Merger | None = None
         self.whole = False
         self.among: Among = None
@@ -108,6 +109,10 @@ class Keyspace:
         narrow.among = elements
         return narrow
 
+    def shard(self, key: str) -> tuple[int, int]:
+        """Return the key's partition, and the number of its replicas."""
+        return self.plane.replica.partition_of(self.name, key), self.definition.replicas
+
     # --- ownership --------------------------------------------------------------------------------
 
     def homes(self, key: str) -> tuple[str, ...]:
@@ -120,7 +125,8 @@ class Keyspace:
 
     def holders(self, key: str) -> tuple[str, ...]:
         """Return the hosts that `wait_for` can count: also this one while it fetches its keys."""
-        plane, homes = self.plane, self.homes(key)
+        plane = self.plane
+        homes = self.homes(key)
         if (
             plane.host_id not in homes
             and plane.replica.refill
@@ -134,8 +140,11 @@ class Keyspace:
 
         `first` defaults to the owner that made this host's last update of the key.
         """
-        plane = self.plane
-        return plane.nearest(self.homes(key), first or plane.forwarded.last(self.name, key).owner)
+        return self.nearest_owners(key, first or self.plane.forwarded.last(self.name, key).owner)
+
+    def nearest_owners(self, key: str, first: str = "") -> list[str]:
+        """Like `reachable_owners`, but without preferring the one that took the last write."""
+        return self.plane.nearest(self.homes(key), first)
 
     async def wait_for_owner(self, key: str, until: float) -> None:
         """If no owner of the key is reachable, let a host that is starting connect first."""
@@ -147,11 +156,11 @@ class Keyspace:
         plane = self.plane
         if self.whole or not plane.has_orphans() or plane.placement is None:
             return []
-        partition = plane.replica.partition_of(self.name, key)
-        hosts = plane.orphaned_by(partition, self.definition.replicas)
+        hosts = plane.orphaned_by(*self.shard(key))
         if hosts:
             # A host that left the ring before the key was created never had it.
-            created_at, left = plane.created_at.get(self.name), departures(plane.group)
+            created_at = plane.created_at.get(self.name)
+            left = departures(plane.group)
             revision = created_at(key) if created_at else plane.catalog.defined_at(self.name)
             earlier = {host for host in left if left[host].revision < revision}
             hosts -= earlier.difference(plane.placement.ring.hosts)
@@ -164,7 +173,7 @@ class Keyspace:
         owner must not overtake such an update.
         """
         replica = self.plane.replica
-        seq = version_of(replica.read(self.name, key)).updates.get(replica.actor, 0)
+        seq = version_of(self.state(key)).updates.get(replica.actor, 0)
         if not seq or set(self.homes(key)) <= set(replica.holders(self.name, key, seq)):
             return past
         return past._replace(vector=joined(dict(past.vector), {replica.actor: seq}))
@@ -207,7 +216,7 @@ class Keyspace:
         """
         check_key(key)
         replica = self.plane.replica
-        state = replica.read(self.name, key)
+        state = self.state(key)
         if state is None and replica.quarantine.rows:
             replica.quarantine.check(self.name, key)
         record = self.record(key)
@@ -217,7 +226,7 @@ class Keyspace:
 
     def crdt(self, key: str) -> CrdtState | None:
         """Return the key's CRDT on this host, unless a strong record hides it."""
-        state = self.plane.replica.read(self.name, check_key(key))
+        state = self.state(check_key(key))
         if isinstance(state, CrdtState) and not self.plane.shadowed.hides(self.name, key, state):
             return state
         return None
@@ -228,9 +237,8 @@ class Keyspace:
 
     def synced(self, key: str) -> bool:
         """Return whether the key's local state is on disk."""
-        replica = self.plane.replica
-        state = replica.read(self.name, key)
-        return state is None or state.lsn <= replica.synced_lsn
+        state = self.state(key)
+        return state is None or state.lsn <= self.plane.replica.synced_lsn
 
     def whole_with_past(self, key: str) -> bool:
         """Return whether this host has the causal dependencies of the key's state.
@@ -239,7 +247,7 @@ class Keyspace:
         register shows a single write, and the session's next read waits for that write's
         dependencies.
         """
-        state = self.plane.replica.read(self.name, key)
+        state = self.state(key)
         if not isinstance(state, CrdtState) or not state.deps:
             return True
         deps = dict(state.deps)
@@ -250,8 +258,7 @@ class Keyspace:
         """Return whether an update of the key in `past` may be missing
         (`StoreContext.may_miss`).
         """
-        partition = self.plane.replica.partition_of(self.name, key)
-        return self.plane.may_miss(partition, self.definition.replicas, past.vector)
+        return not self.plane.replica.merger.missing(*self.shard(key)).isdisjoint(past.vector)
 
     def covers(self, past: Past) -> bool:
         """Return whether this host has every update in `past` that is addressed to it."""
@@ -259,12 +266,16 @@ class Keyspace:
             past.vector
         )
 
+    def wait_to_cover(self, past: Past, until: float) -> Awaitable[bool]:
+        """Wait until this host has applied `past`. Return False at the deadline."""
+        return self.plane.notification.until(partial(self.covers, past), until)
+
     # --- precondition checks ----------------------------------------------------------------------
 
     def refuse_crdt(self, key: str, doing: str) -> None:
         """Raises `WrongType` if the key holds a CRDT here."""
         state = self.crdt(key)
-        if state is not None and not state.is_dead:
+        if state and not state.is_dead:
             raise WrongType(
                 f"{self.what(key)} is a {state.kind}: {doing} is for plain values; use its typed "
                 "handle"
@@ -311,9 +322,8 @@ class Keyspace:
 
     def versions_seen(self, key: str) -> dict[int, int]:
         """Return the version vector of the key's updates that this host has seen."""
-        replica = self.plane.replica
-        context = version_of(replica.read(self.name, check_key(key))).context
-        return joined(replica.merger.cut_of(self.name, key), context)
+        context = version_of(self.state(check_key(key))).context
+        return joined(self.plane.replica.merger.cut_of(self.name, key), context)
 
     def statistics(self) -> Mapping[str, object]:
-        return {} if self.merger is None else self.merger.statistics()
+        return self.merger.statistics() if self.merger else {}

@@ -12,6 +12,7 @@ from typing import Any, Final, cast
 
 from quorate.consistency.store.context import StoreContext
 from quorate.core.errors import NotCommitted, UsageError
+from quorate.core.structures.shapes import are_all, is_int
 from quorate.core.values import codec
 
 REST: Final = "store.rest"
@@ -26,7 +27,8 @@ class LargeMessages:
     """Both ends of chunked transfers. `ask(peer, method, args, timeout_s)` sends one request."""
 
     def __init__(self, plane: StoreContext, ask: Ask) -> None:
-        self._plane, self._ask = plane, ask
+        self._plane = plane
+        self._ask = ask
         self._kept: dict[int, bytes] = {}
         self._numbers = count(1)
 
@@ -39,8 +41,7 @@ class LargeMessages:
 
     async def _forget(self, number: int) -> None:
         plane = self._plane
-        until = plane.clock.monotonic() + KEPT_S
-        await plane.notification.until(lambda: number not in self._kept, until)
+        await plane.notification.until(lambda: number not in self._kept, plane.after(KEPT_S))
         self.drop(number)
 
     def drop(self, number: int) -> None:
@@ -51,7 +52,7 @@ class LargeMessages:
         """Return the chunk that a peer requests with `[id, offset]`."""
         number, at = args
         data = self._kept.get(number)
-        if data is None or type(at) is not int or not 0 <= at < len(data):
+        if data is None or not is_int(at, 0, len(data) - 1):
             raise NotCommitted("the requested chunk of a large message has expired")
         if at + PART_BYTES >= len(data):
             self.drop(number)
@@ -60,7 +61,7 @@ class LargeMessages:
     async def fetch(self, peer: str, reference: list[Any], until: float) -> Any:
         """Fetch and decode the value that `peer` keeps under `reference`. Raises `Unavailable`."""
         number, size = reference
-        if type(number) is not int or type(size) is not int:
+        if not are_all(int, reference):
             raise UsageError("a reference to a large message must be two integers")
         found = bytearray()
         while len(found) < size:
@@ -74,7 +75,8 @@ class LargeMessages:
 
 def is_long(answer: Any) -> bool:
     """Estimate from its outer levels whether a response is too large for one message."""
-    left, waiting = LONG_BYTES, [(answer, 0)]
+    left = LONG_BYTES
+    waiting = [(answer, 0)]
     while waiting and left > 0:
         one, level = waiting.pop()
         if isinstance(one, bytes | str):

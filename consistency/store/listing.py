@@ -9,6 +9,7 @@ import asyncio
 import heapq
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 from quorate.consistency.store.adoption import is_weak, wait_for_owners
 from quorate.consistency.store.keyspace import Keyspace
@@ -35,13 +36,12 @@ class Listing:
         self, prefix: str, after: str, limit: int, until: float, *, is_strong: bool
     ) -> list[str]:
         """See `Store.keys`. `limit` may be `ALL_ROWS`. Raises `UsageError` or `Unavailable`."""
-        core, plane = self._core, self._core.plane
         if limit != ALL_ROWS:
             check_limit(limit, KEYS_LIMIT_MAX_KEYS)
         if is_strong:
-            await core.refuse_without_majority(prefix, until)
-        elif not core.whole:
-            await plane.context.stays_cut_off(until)  # a starting host would omit keys
+            await self._core.refuse_without_majority(prefix, until)
+        elif not self._core.whole:
+            await self._core.plane.context.stays_cut_off(until)  # a starting host would omit keys
         found: list[str] = []
         start: str | None = after
         while start is not None and len(found) < limit:
@@ -53,7 +53,8 @@ class Listing:
         self, prefix: str, after: str, limit: int, until: float, *, is_strong: bool
     ) -> tuple[list[str], str | None]:
         """Merge one page of every host that is needed. Returns the keys and where to continue."""
-        core, plane = self._core, self._core.plane
+        core = self._core
+        plane = self._core.plane
         await self.ready(prefix)
         is_alone = core.whole or (is_strong and not plane.has_weak_writes(core.name))
         pages = [] if is_alone else await self._of_peers(prefix, after, limit, until, is_strong)
@@ -63,7 +64,8 @@ class Listing:
         if is_alone:
             return mine, None
         last = min((page[-1] for page in (mine, *pages) if len(page) >= limit), default=None)
-        own, listed = set(mine), {key for page in pages for key in page}
+        own = set(mine)
+        listed = {key for page in pages for key in page}
         keys = sorted(key for key in own | listed if last is None or key <= last)
 
         def is_agreed(key: str) -> bool:
@@ -81,10 +83,12 @@ class Listing:
         self, prefix: str, after: str, limit: int, until: float, is_strong: bool
     ) -> list[list[str]]:
         """Return the first keys of each reachable peer. A strong listing needs every key's."""
-        core, plane = self._core, self._core.plane
+        core = self._core
+        plane = self._core.plane
 
         async def ask(peer: str) -> tuple[str, list[str]]:
-            keys, size = list[str](), min(limit, KEYS_LIMIT_MAX_KEYS)
+            keys = list[str]()
+            size = min(limit, KEYS_LIMIT_MAX_KEYS)
             while True:
                 question = [core.name, prefix, keys[-1] if keys else after, size]
                 left_s = plane.left(until) * PEER_SHARE_RATIO
@@ -108,11 +112,12 @@ class Listing:
 
         What a host has of a key that it does not own can be older than the owners' state, or newer.
         """
-        core, plane = self._core, self._core.plane
+        core = self._core
+        plane = self._core.plane
         if core.is_home(key):
             return exists_here
         past = core.after_own_update(key, Past({}, plane.strong.applied_index))
-        is_strong_here = exists_here and plane.replica.read(core.name, key) is None
+        is_strong_here = exists_here and core.state(key) is None
         for peer in core.reachable_owners(key):
             with suppress(Unavailable):
                 share_s = min(plane.left(until), SETTLE_TIMEOUT_S)
@@ -129,7 +134,8 @@ class Listing:
         Raises:
             Unavailable: The host did not answer, or no longer owns the partition.
         """
-        core, left = self._core, self._core.plane.left
+        core = self._core
+        left = self._core.plane.left
         page = await self._forward.ask(owner, KEYS, [core.name, prefix, after, limit], left(until))
         # A host that no longer owns the partition lists nothing, but it rejects a read.
         await self._forward.read(core, owner, key, "local", Past({}), left(until))
@@ -137,14 +143,13 @@ class Listing:
 
     def for_peer(self, prefix: str, after: str, limit: int) -> list[str]:
         """List the keys that this host answers for: its own, and those with no owner in reach."""
-        core, plane = self._core, self._core.plane
+        core = self._core
         if core.whole:
             return self.here(prefix, after, limit)
 
         def answers_for(key: str) -> bool:
-            if plane.replica.owns(core.name, key) or core.is_home(key):
-                return True
-            return not plane.nearest(core.homes(key))
+            is_owner = self._core.plane.replica.owns(core.name, key) or core.is_home(key)
+            return is_owner or not core.nearest_owners(key)
 
         return self.here(prefix, after, limit, answers_for)
 
@@ -161,18 +166,15 @@ class Listing:
         self, prefix: str, after: str, limit: int, wanted: Callable[[str], bool] | None = None
     ) -> list[str]:
         """List the keys that exist on this host, optionally only those that are `wanted`."""
-        name, replica, strong = self._core.name, self._core.plane.replica, self._core.plane.strong
-
-        def local(after: str, size: int) -> list[str]:
-            return replica.keys_under(name, prefix, after, size)
+        name = self._core.name
+        replica = self._core.plane.replica
+        strong = self._core.plane.strong
 
         if wanted is None and not replica.key_states.store(name).has_had_keys:
             return strong.keys(name, prefix, after, limit)
-        alive = self._existing(local, after, limit, wanted)
+        alive = self._existing(partial(replica.keys_under, name, prefix), after, limit, wanted)
         if strong.has_any(name):
-            also = self._existing(
-                lambda at, size: strong.keys(name, prefix, at, size), after, limit, wanted
-            )
+            also = self._existing(partial(strong.keys, name, prefix), after, limit, wanted)
             alive = heapq.nsmallest(limit, {*alive, *also})
         return alive
 
@@ -184,7 +186,8 @@ class Listing:
         wanted: Callable[[str], bool] | None,
     ) -> list[str]:
         """List the first keys of one plane that exist in the combined view of both planes."""
-        core, found = self._core, list[str]()
+        core = self._core
+        found = list[str]()
         size = min(limit, PAGE_KEYS)
         while page := page_after(after, size):
             for key in filter(wanted, page):

@@ -8,12 +8,13 @@ searches for a counterexample when a store is opened, and `Merger` does so at ru
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import reduce
 from itertools import combinations
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from quorate.core.errors import QuorateError, UsageError
+from quorate.core.structures.shapes import is_dict, is_list_or_tuple
 from quorate.core.values import codec
 
 MergeFunction = Callable[[list[Any]], Any]
@@ -50,11 +51,10 @@ def canonical(value: Any) -> bytes:
 
 
 def _ordered(value: Any) -> Any:
-    if isinstance(value, dict):
-        pairs = cast("dict[Any, Any]", value).items()
-        return ["{", *sorted([canonical(key), _ordered(one)] for key, one in pairs)]
-    if isinstance(value, list | tuple):
-        return ["[", *(_ordered(one) for one in cast("Sequence[Any]", value))]
+    if is_dict(value):
+        return ["{", *sorted([canonical(key), _ordered(one)] for key, one in value.items())]
+    if is_list_or_tuple(value):
+        return ["[", *map(_ordered, value)]
     return bytes(value) if isinstance(value, bytearray) else value
 
 
@@ -83,22 +83,16 @@ def semantic_merge(values: list[Any]) -> Any:
 def _merged(one: Any, other: Any) -> Any:
     if canonical(one) == canonical(other):
         return one
-    if isinstance(one, dict) and isinstance(other, dict):
-        return _merged_maps(cast("dict[Any, Any]", one), cast("dict[Any, Any]", other))
-    if isinstance(one, list | tuple) and isinstance(other, list | tuple):
-        both = [*cast("Sequence[Any]", one), *cast("Sequence[Any]", other)]
-        return [element for _, element in sorted({canonical(e): e for e in both}.items())]
-    return max(cast("tuple[Any, Any]", (one, other)), key=_rank)
-
-
-def _merged_maps(one: Mapping[Any, Any], other: Mapping[Any, Any]) -> dict[Any, Any]:
-    merged: dict[Any, Any] = {}
-    for key in sorted({*one, *other}, key=canonical):
-        if key in one and key in other:
-            merged[key] = _merged(one[key], other[key])
-        else:
-            merged[key] = one[key] if key in one else other[key]
-    return merged
+    if is_dict(one) and is_dict(other):
+        both = {**one, **other}
+        return {
+            key: _merged(one[key], other[key]) if key in one and key in other else both[key]
+            for key in sorted(both, key=canonical)
+        }
+    if is_list_or_tuple(one) and is_list_or_tuple(other):
+        elements = {canonical(element): element for element in (*one, *other)}
+        return [elements[data] for data in sorted(elements)]
+    return max(one, other, key=_rank)
 
 
 def _rank(value: Any) -> tuple[int, Any, bytes]:
@@ -147,10 +141,8 @@ def check_merge(merge: MergeFunction, samples: Iterable[Any] | None = None) -> i
 
 
 def _groups(family: Sequence[Any]) -> list[tuple[Any, ...]]:
-    groups = (
-        [(a, a) for a in family] + list(combinations(family, 2)) + list(combinations(family, 3))
-    )
-    return groups[:TRIPLES_MAX]
+    twins = ((value, value) for value in family)
+    return [*twins, *combinations(family, 2), *combinations(family, 3)][:TRIPLES_MAX]
 
 
 def counterexample(merge: MergeFunction, group: Sequence[Any]) -> str:
@@ -158,39 +150,40 @@ def counterexample(merge: MergeFunction, group: Sequence[Any]) -> str:
 
     Exceptions from `merge` propagate.
     """
+
+    def merged(*values: Any) -> Any:
+        """Merge copies, because the function may change its arguments."""
+        return merge([codec.decode_value(codec.encode_value(value)) for value in values])
+
     values = list(group)
-    first = merge(_copy(values))
-    if canonical(first) != canonical(merge(_copy(values))):
+    first = merged(*values)
+    expected = canonical(first)
+    if canonical(merged(*values)) != expected:
         return f"is not deterministic: it returned two different results for {_shown(values)}"
-    turned = merge(_copy(values[::-1]))
-    if canonical(first) != canonical(turned):
+    turned = merged(*values[::-1])
+    if canonical(turned) != expected:
         return (
             f"is not commutative: {_shown(values)} gives {_shown(first)}, but the reverse order "
             f"gives {_shown(turned)}"
         )
-    if canonical(merge(_copy([first, first]))) != canonical(first):
+    if canonical(merged(first, first)) != expected:
         return f"is not idempotent: {_shown(first)} merged with itself gives something else"
     if len(values) > 2:
-        left = merge(_copy([merge(_copy(values[:-1])), values[-1]]))
-        right = merge(_copy([values[0], merge(_copy(values[1:]))]))
-        if not canonical(left) == canonical(right) == canonical(first):
+        left = merged(merged(*values[:-1]), values[-1])
+        right = merged(values[0], merged(*values[1:]))
+        if not canonical(left) == canonical(right) == expected:
             return (
                 f"is not associative: {_shown(values)} gives {_shown(first)}, {_shown(left)} or "
                 f"{_shown(right)}, depending on how it is grouped"
             )
     for value in values:
-        again = merge(_copy([first, value]))
-        if canonical(again) != canonical(first):
+        again = merged(first, value)
+        if canonical(again) != expected:
             return (
                 f"is not idempotent: {_shown(first)}, which holds {_shown(value)}, merged with it "
                 f"again gives {_shown(again)}"
             )
     return ""
-
-
-def _copy(values: list[Any]) -> list[Any]:
-    """Copy the values, so that a function that mutates its arguments cannot affect the check."""
-    return [codec.decode_value(codec.encode_value(value)) for value in values]
 
 
 def _shown(value: Any) -> str:
@@ -204,9 +197,8 @@ class Merger:
     Any failure is raised as `MergeFailed`, and the caller then keeps the values as siblings.
     """
 
-    def __init__(self, merge: MergeFunction, *, check_every_calls: int = CHECK_EVERY_CALLS) -> None:
+    def __init__(self, merge: MergeFunction) -> None:
         self.merge = merge
-        self._check_every_calls = check_every_calls
         self._calls = 0
         self._failed = 0
 
@@ -215,10 +207,9 @@ class Merger:
         self._calls += 1
         try:
             decoded = [codec.decode_value(value) for value in values]
-            if self._calls % self._check_every_calls == 1 or self._check_every_calls == 1:
-                broken = counterexample(self.merge, decoded)
-                if broken:
-                    raise MergeFailed(f"the merge function {broken}")
+            is_checked = self._calls % CHECK_EVERY_CALLS == 1
+            if is_checked and (broken := counterexample(self.merge, decoded)):
+                raise MergeFailed(f"the merge function {broken}")
             return codec.encode_value(self.merge(decoded))
         except MergeFailed:
             self._failed += 1

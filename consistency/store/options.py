@@ -128,8 +128,7 @@ def wanted(
     level = options.get("consistency") or _default_level(defaults.level_for(options), session, crdt)
     level = levels.check_update_level(level, crdt=crdt, what=what)
     wait_for = levels.check_count("wait_for", options.get("wait_for", 1), WAIT_FOR_HOSTS_MAX, what)
-    replicas = options.get("replicas")
-    if replicas is not None:
+    if (replicas := options.get("replicas")) is not None:
         levels.check_count("replicas", replicas, core.definition.replicas, what)
     most = replicas or core.definition.replicas
     if wait_for > most:
@@ -161,7 +160,7 @@ def requested(
     """Add a request ID and a retry policy to `wanted`. Raises `UsageError`."""
     again = retry_of(retry)
     if request_id is None:
-        return wanted if again is None else wanted._replace(retry=again)
+        return wanted._replace(retry=again) if again else wanted
     return wanted._replace(request_id=check_request_id(request_id), retry=again or Retry(1))
 
 

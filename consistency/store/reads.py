@@ -13,11 +13,11 @@ from typing import NamedTuple
 
 from quorate.consistency.replica.definitions import check_key
 from quorate.consistency.replica.states import RegisterEntry, RegisterState
-from quorate.consistency.store.keyspace import Keyspace
+from quorate.consistency.store.keyspace import NO_PAST, Keyspace
 from quorate.consistency.store.levels import STRONG_READ_LEVELS, Bounded, OnPartition, ReadLevel
 from quorate.consistency.store.options import ReadOptions
 from quorate.consistency.store.owner_choice import first_answer, wait_for_answer
-from quorate.consistency.store.rpc import NO_PAST, StoreRpc
+from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.session_repair import heads_of, probe, refuse_after_loss
 from quorate.consistency.store.strong_reads import StrongReads
@@ -74,7 +74,7 @@ class Reads:
 
         For `needs_version`, see `StrongReads.latest`.
         """
-        past = NO_PAST if session is None else session.past
+        past = session.past if session else NO_PAST
         crdt = self._core.crdt(key) if level == "latest" else None
         if level == "local" or (crdt is not None and not crdt.is_dead):  # a CRDT needs no majority
             seen = await self._local(key, until)
@@ -95,7 +95,8 @@ class Reads:
             seen = await self._elsewhere_or_here(key, level, past, until)
         if session is not None:
             refuse_after_loss(self._plane, session)  # a loss may have been reported during the read
-            self._saw(session, key, seen)
+            index = self.strong_index(key) if seen.seen_at is None else seen.seen_at
+            session.saw(seen.view.saw, index, seen.view.stamp)
         return seen
 
     async def after(self, key: str, session: Session, until: float, *, first: str) -> ReadResult:
@@ -113,14 +114,15 @@ class Reads:
         session = options.get("session")
         if type(session) is not Session or not options.keys() <= SESSION_ONLY:
             return None
-        plane, core = self._plane, self._core
+        plane = self._plane
+        core = self._core
         if options.get("level", "session") != "session" or not core.whole:
             return None
         check_key(key)
         plane.check()
         if plane.strong.has_any(core.name):
             return None
-        state = plane.replica.read(core.name, key)
+        state = core.state(key)
         if type(state) is not RegisterState or state.lsn > plane.replica.synced_lsn:
             return None
         entries = state.entries
@@ -134,13 +136,6 @@ class Reads:
         entry = entries[0]
         session.saw(seen_of(entries), 0, entry.stamp)
         return entry
-
-    def _saw(self, session: Session, key: str, seen: ReadResult) -> None:
-        view = seen.view
-        index = seen.seen_at
-        if index is None:
-            index = self.strong_index(key)
-        session.saw(view.saw, index, view.stamp)
 
     def strong_index(self, key: str) -> int:
         """Return the log index that a read of this key has observed, or 0 if there is none."""
@@ -174,7 +169,8 @@ class Reads:
     # --- local ------------------------------------------------------------------------------------
 
     async def _local(self, key: str, until: float) -> ReadResult:
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         if core.is_home(key):
             core.refuse_orphaned(key)
             return ReadResult(core.view(key), plane.host_id)
@@ -187,7 +183,7 @@ class Reads:
             read = partial(self._there, key, level, past, share_s, until)
             retry_until = until if core.view(key).version is None else 0
             return await wait_for_answer(
-                plane, lambda: plane.nearest(core.homes(key)), read, retry_until
+                plane, partial(core.nearest_owners, key), read, retry_until
             )
         except Unavailable as error:
             view = core.view(key)
@@ -206,8 +202,9 @@ class Reads:
         self, key: str, level: ReadLevel, past: Past, until: float, first: str = ""
     ) -> ReadResult:
         """Read here if this host catches up soon enough, and otherwise from another owner."""
-        core, plane = self._core, self._plane
-        if not await plane.notification.until(lambda: plane.placement is not None, until):
+        core = self._core
+        plane = self._plane
+        if not await plane.wait_for_ring(until):
             raise self._stale(key)  # without a ring, this host does not know what it owns
         home = core.is_home(key)
         if home and level == "session" and self._shows_all(key, past) and core.synced(key):
@@ -218,18 +215,14 @@ class Reads:
         while True:
             left_s = plane.left(until)
             if home:
-                max_wait = (
-                    until
-                    if isinstance(level, Bounded)
-                    else min(until, plane.clock.monotonic() + MAX_WAIT_S)
-                )
+                max_wait = until if isinstance(level, Bounded) else plane.after(MAX_WAIT_S, until)
                 try:
                     return ReadResult(await self.here(key, level, past, max_wait), plane.host_id)
                 except StaleReplica as stale:
                     here = stale
             read = partial(self._there, key, level, past, max(MAX_WAIT_S * 4, left_s / 4), until)
             try:
-                return await first_answer(plane, plane.nearest(core.homes(key), first), read)
+                return await first_answer(plane, core.nearest_owners(key, first), read)
             except Unavailable as error:
                 last = error
                 if not home and isinstance(error, StaleReplica):
@@ -237,8 +230,7 @@ class Reads:
             plane.check()
             if not plane.left(until) or (isinstance(level, Bounded) and self._unreachable()):
                 raise here or self._stale(key) from last
-            pause_s = min(plane.left(until), CHECK_AGAIN_S)
-            await plane.notification.wait(plane.clock.monotonic() + pause_s)
+            await plane.notification.wait(plane.after(CHECK_AGAIN_S, until))
             home = core.is_home(key)
 
     def _shows_all(self, key: str, past: Past) -> bool:
@@ -253,9 +245,10 @@ class Reads:
 
         A session must not observe state that a crash could lose.
         """
-        if not await self._plane.notification.until(lambda: self._shows_all(key, past), until):
-            return False
-        return await self.synced(key, until)
+        shows_all = partial(self._shows_all, key, past)
+        return await self._plane.notification.until(shows_all, until) and await self.synced(
+            key, until
+        )
 
     async def synced(self, key: str, until: float) -> bool:
         """Wait until the key's local state is on disk. Return False at the deadline."""
@@ -277,7 +270,7 @@ class Reads:
         while True:
             unreachable = () if on_partition == "pause" else self._unreachable()
             try:
-                now = plane.clock.monotonic()
+                now = plane.now()
                 if not unreachable or (self._core.is_home(key) and self._within(bound, now)):
                     return await self._elsewhere_or_here(key, bound, NO_PAST, until)
                 return await self._among_reachable(key, bound, unreachable, until)
@@ -296,29 +289,30 @@ class Reads:
         self, key: str, bound: Bounded, unreachable: tuple[str, ...], until: float
     ) -> ReadResult:
         """Read all writes of the reachable members, and what reachable owners have of others."""
-        core, plane = self._core, self._plane
-        await self._strongly_fresh(key, bound, plane.clock.monotonic(), until)
+        core = self._core
+        plane = self._plane
+        await self._strongly_fresh(key, bound, plane.now(), until)
         asked = [host for host in plane.replica.others() if host not in unreachable]
         heads = await heads_of(plane, asked, until)
         if heads is None:
             raise self._too_old(key, bound)
-        makers, here = plane.replica.actors, {*asked, plane.host_id}
+        makers = plane.replica.actors
+        here = {*asked, plane.host_id}
         past = Past({actor: seq for actor, seq in heads.items() if makers.get(actor) in here})
         # A member may fail before its updates arrive, so each attempt has a time limit.
-        limit = min(until, plane.clock.monotonic() + ATTEMPT_S)
+        limit = plane.after(ATTEMPT_S, until)
         try:
             await self._forward.gather(core, key, limit, past)
         except NotCommitted as error:
             raise self._too_old(key, bound) from error
-        if core.is_home(key) and not await plane.notification.until(
-            lambda: core.covers(past), limit
-        ):
+        if core.is_home(key) and not await core.wait_to_cover(past, limit):
             raise self._too_old(key, bound)
         return ReadResult(core.view(key), plane.host_id, True, None, unreachable)
 
     def _within(self, bound: Bounded, started: float) -> bool:
         """Whether this host has the updates of all members, up to the bound."""
-        freshness, others = self._plane.replica.freshness, self._plane.replica.others()
+        freshness = self._plane.replica.freshness
+        others = self._plane.replica.others()
         if bound.ms is not None and freshness.fresh_at(others) < started - bound.ms / 1000:
             return False
         if bound.versions is None:
@@ -329,7 +323,7 @@ class Reads:
     async def _fresh(self, key: str, bound: Bounded, until: float) -> None:
         """Wait until what this host has is within the bound. Raises `StaleReplica`."""
         plane = self._plane
-        started = plane.clock.monotonic()
+        started = plane.now()
         await self._strongly_fresh(key, bound, started, until)
         while not self._within(bound, started):
             if self._unreachable() or not await probe(plane, started, until):

@@ -12,21 +12,21 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Any, cast
+from typing import Any
 
 from quorate.consistency.crdt.limits import MAP_DEPTH_MAX
 from quorate.consistency.crdt.values import exactly
 from quorate.consistency.merkle.ports import AbsorbResult
-from quorate.consistency.replica.states import from_flat, vector_from
+from quorate.consistency.replica.states import vector_from
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.forwarded_writes import ForwardedWrite
 from quorate.consistency.store.key_versions import KeyVersion, version_of
-from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
+from quorate.consistency.store.keyspace import NO_PAST, Keyspace, UpdateRequest
 from quorate.consistency.store.large_messages import REST, LargeMessages, is_long
 from quorate.consistency.store.levels import UPDATE_LEVELS, Bounded, ReadLevel
 from quorate.consistency.store.owner_choice import answering_owner, wait_for_answer
 from quorate.consistency.store.receipts import NothingDeleted, Receipt, Version
-from quorate.consistency.store.tokens import Past
+from quorate.consistency.store.tokens import Past, valid_past
 from quorate.consistency.store.visible_state import View
 from quorate.core import errors
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
@@ -57,7 +57,6 @@ VERSION = "store.version"
 LONG = "store.long"
 """Wraps another method whose arguments are so large that they must be fetched in chunks."""
 METHODS = (READ, WRITE, FETCH, KEYS, VERSION)
-NO_PAST = Past({})
 VERSION_TIMEOUT_S = 1.0
 GATHER_ATTEMPT_S = 2.0
 """After this time an owner is asked again, unless its link is found to be down."""
@@ -82,8 +81,9 @@ class StoreRpc:
         self._answer = answer
         self._large_messages = LargeMessages(plane, plane.group.requests.ask)
         self._counts: dict[str, int] = dict.fromkeys((*METHODS, "answered", "hinted"), 0)
+        handle = plane.group.requests.handle
         for method in METHODS:
-            plane.group.requests.handle(method, self._handler(method))
+            handle(method, partial(self._on_request, method))
         self._draining = 0
         """How many stopping peers wait for the end of the updates forwarded to them."""
         self.stopping: set[str] = set()
@@ -91,20 +91,15 @@ class StoreRpc:
         self._releases: dict[str, Callable[[list[str]], None]] = {}
         """One callback per owner, so that each owner gets its released IDs in one message."""
         release = plane.group.once.tracker.release
-        plane.group.requests.handle(RELEASE, lambda _, ids, reply: reply(release(ids)))
-        plane.group.requests.handle(STOPPING, self._on_stopping)
-        plane.group.requests.handle(LONG, self._on_long)
-        plane.group.requests.handle(
-            REST, lambda _, args, reply: reply(self._large_messages.part(args))
-        )
+        handle(RELEASE, lambda _, ids, reply: reply(release(ids)))
+        handle(STOPPING, self._on_stopping)
+        handle(LONG, self._on_long)
+        handle(REST, lambda _, args, reply: reply(self._large_messages.part(args)))
 
     # --- incoming requests ------------------------------------------------------------------------
 
-    def _handler(self, method: str) -> Callable[[str, list[Any], Reply], None]:
-        def handle(peer: str, args: list[Any], reply: Reply) -> None:
-            self._plane.spawn(self._serve(method, args, reply), f"{method} for {peer}")
-
-        return handle
+    def _on_request(self, method: str, peer: str, args: list[Any], reply: Reply) -> None:
+        self._plane.spawn(self._serve(method, args, reply), f"{method} for {peer}")
 
     async def _serve(self, method: str, args: list[Any], reply: Reply) -> None:
         self._counts["answered"] += 1
@@ -127,7 +122,7 @@ class StoreRpc:
                 method, reference, wait_ms = args
                 if method not in METHODS:
                     raise UsageError(f"unknown store request {method!r:.40}")
-                until = self._plane.clock.monotonic() + min(int(wait_ms), 60_000) / 1000
+                until = self._plane.after(min(int(wait_ms), 60_000) / 1000)
                 whole = await self._large_messages.fetch(peer, reference, until)
             except QuorateError as error:
                 reply([False, type(error).__name__, str(error)[:500], "not_applied"])
@@ -158,14 +153,15 @@ class StoreRpc:
 
         Refusing them is not enough: one that is in flight when the link closes gets no answer.
         """
-        ask, timeout_s = self._plane.group.requests.ask, min(left_s, STOPPING_TIMEOUT_S)
+        ask = self._plane.group.requests.ask
+        timeout_s = min(left_s, STOPPING_TIMEOUT_S)
         with suppress(QuorateError):  # a peer may be unreachable, or have no stores open
             await self._plane.gather(ask(peer, STOPPING, [], timeout_s) for peer in peers)
 
     async def ask(self, peer: str, method: str, args: list[Any], timeout_s: float) -> Any:
         """Send one request and return its result. Remote errors are raised here."""
         self._counts[method] += 1
-        until = self._plane.clock.monotonic() + timeout_s
+        until = self._plane.after(timeout_s)
         try:
             answer = await self._send(peer, method, args, timeout_s)
         except OverloadTimeout:
@@ -176,15 +172,15 @@ class StoreRpc:
                 f"host {peer!r} has not opened its stores yet; its disk may be full"
             ) from error
         self._plane.timeouts.on_answer(peer)
-        if isinstance(answer, list):
-            parts = cast("list[Any]", answer)
-            if len(parts) == 3 and parts[0] is True:
-                return await self._large_messages.fetch(peer, parts[1:], until)
-            if len(parts) == 2 and parts[0] is True:
-                return parts[1]
-            if len(parts) == 4 and parts[0] is False:
-                raise error_of(*(str(part) for part in parts[1:]))
-        raise OutcomeUnknown(f"host {peer!r} sent an invalid response to {method}")
+        match answer:
+            case [True, value]:
+                return value
+            case [True, number, size]:
+                return await self._large_messages.fetch(peer, [number, size], until)
+            case [False, name, text, outcome]:
+                raise error_of(str(name), str(text), str(outcome))
+            case _:
+                raise OutcomeUnknown(f"host {peer!r} sent an invalid response to {method}")
 
     async def _send(self, peer: str, method: str, args: list[Any], timeout_s: float) -> Any:
         with suppress(LimitExceeded):  # the request was not sent, and goes in chunks instead
@@ -208,9 +204,9 @@ class StoreRpc:
         try:
             plain, index = await self.ask(peer, READ, args, timeout_s)
             return View.from_plain(plain), int(index)
+        except QuorateError:
+            raise
         except (TypeError, ValueError) as error:
-            if isinstance(error, QuorateError):
-                raise
             raise NotCommitted(f"host {peer!r} sent an invalid response to a read") from error
 
     async def write(
@@ -222,8 +218,7 @@ class StoreRpc:
         Raises `Overloaded` instead if the last owner was overloaded.
         """
         plane = self._plane
-        past = NO_PAST if wanted.session is None else wanted.session.past
-        past = core.after_own_update(key, past)
+        past = core.after_own_update(key, wanted.session.past if wanted.session else NO_PAST)
         # The owner may lack this host's last write of the key, and its clock may be behind.
         forwarded = plane.forwarded.last(core.name, key)
         floor = max(past.stamp, core.floor(key), forwarded.version.stamp)
@@ -236,7 +231,7 @@ class StoreRpc:
             owners.remove(peer)
             if peer in self.stopping:
                 continue
-            now = plane.clock.monotonic()
+            now = plane.now()
             wait_s = plane.backlog.wait_s(plane.replica, peer, now, is_forwarded=True)
             links = 2 if wanted.wait_for > 1 else 1  # the owner must replicate the update as well
             if refusal := plane.backlog.check(core.name, links * wait_s, wanted.until, now):
@@ -268,7 +263,7 @@ class StoreRpc:
                 if isinstance(error, StaleReplica) or not plane.left(wanted.until):
                     raise
                 if refusal := error if isinstance(error, Overloaded) else None:
-                    plane.backlog.on_refused(peer, refusal, left_s, plane.clock.monotonic())
+                    plane.backlog.on_refused(peer, refusal, left_s, plane.now())
                 continue
             except Unavailable as error:
                 if error.outcome == "not_applied":
@@ -283,7 +278,7 @@ class StoreRpc:
                 plane.forwarded.add(core.name, key, write)
             return receipt
         if refusal is not None:
-            return await fail_soon(plane.group.own_loop.create_future(), refusal)
+            return await fail_soon(plane.future(), refusal)
         self._counts["hinted"] += 1
         return None
 
@@ -339,7 +334,7 @@ class StoreRpc:
         plane.replica.retain(core.name, key, until)
         asked = {plane.host_id} if core.is_home(key) else set[str]()
         last: QuorateError | None = None
-        while peers := [peer for peer in plane.nearest(core.homes(key)) if peer not in asked]:
+        while peers := [peer for peer in core.nearest_owners(key) if peer not in asked]:
             wait_s = min(plane.left(until), GATHER_ATTEMPT_S)
             if not wait_s:
                 break
@@ -371,16 +366,15 @@ class StoreRpc:
         Owners that do not answer within `VERSION_TIMEOUT_S` are omitted.
         """
         plane = self._plane
-        here = version_of(plane.replica.read(core.name, key))
+        here = version_of(core.state(key))
         if core.is_home(key):
             return [here]
         own = core.after_own_update(key, NO_PAST).vector
-        question = [core.name, key]
         answers = await plane.gather(
-            self.ask(peer, VERSION, question, VERSION_TIMEOUT_S)
-            for peer in plane.nearest(core.homes(key))
+            self.ask(peer, VERSION, [core.name, key], VERSION_TIMEOUT_S)
+            for peer in core.nearest_owners(key)
         )
-        found = [KeyVersion(vector_from(one[0]), vector_from(one[1])) for one in answers]
+        found = [KeyVersion(*map(vector_from, answer[:2])) for answer in answers]
         return [*found, here] if own or (here.context and not found) else found
 
     async def _absorb(self, core: Keyspace, key: str, wire: Any, until: float) -> None:
@@ -444,21 +438,21 @@ def unpacked(args: Any) -> Any:
 
 def past_of(flat: Any, strong: Any, stamp: Any) -> Past:
     """Parse a `Past` from a message. Raises `UsageError`."""
-    numbers = cast("list[int]", flat) if type(flat) is list else [-1]
-    if len(numbers) % 2 or not all(
-        type(n) is int and 0 <= n < 1 << 64 for n in (*numbers, strong, stamp)
-    ):
-        raise UsageError("a session's history must be a list of numbers")
-    return Past(from_flat(numbers), strong, stamp)
+    if past := valid_past(flat, strong, stamp):
+        return past
+    raise UsageError("a session's history must be a list of numbers")
 
 
 def wanted_of(options: Any, past: Past, until: float) -> UpdateRequest:
     """Parse the options of a forwarded update. Raises `UsageError`."""
     level, wait_for, durable, replicas, *more = options
     request_id = check_request_id(more[0]) if more else ""
-    if level not in UPDATE_LEVELS or type(wait_for) is not int or type(durable) is not bool:
-        raise UsageError("malformed options of an update")
-    if replicas is not None and type(replicas) is not int:
+    if (
+        level not in UPDATE_LEVELS
+        or type(wait_for) is not int
+        or type(durable) is not bool
+        or (replicas is not None and type(replicas) is not int)
+    ):
         raise UsageError("malformed options of an update")
     wanted = UpdateRequest(
         level, until, None, wait_for, durable, "continue", replicas, past, request_id

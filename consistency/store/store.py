@@ -50,6 +50,7 @@ from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import NoQuorum, NotFound, UsageError, WrongType
 from quorate.core.group.fingerprints import current_attempt, read_listing
+from quorate.core.structures.shapes import is_int
 from quorate.core.system.fence import fenced_by, write_in_flight
 from quorate.core.values import codec, typed
 from quorate.core.values.typed import D, TypeForm, V, W
@@ -163,7 +164,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 if started := self._direct.put(key, data, level, timeout):
                     return await started
             elif proposed := (direct := self._direct).put_strongly(key, data, timeout):
-                began = self._plane.clock.monotonic()
+                began = self._plane.now()
                 try:
                     return direct.strong_receipt(key, await proposed)
                 except NoQuorum, NotFound:  # not applied: the general path retries or reports it
@@ -242,7 +243,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         options = await self._ready(options)
         state = self._core.crdt(key)
         is_weak = (options.get("consistency") or self._defaults.level_for(options)) != "strong"
-        if state is not None and (is_weak or not state.is_dead):
+        if state and (is_weak or not state.is_dead):
             return await self.operate(key, state.kind, "reset", [], **options)
         try:
             return await self._write(
@@ -294,7 +295,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 have been applied.
         """
         data = codec.encode_value(value)
-        if type(version) is not int or version < 0:
+        if not is_int(version):
             raise UsageError(f"version= must be an int of 0 or more, not {version!r}")
         options: UpdateOptions = {"consistency": "strong", "timeout": timeout, "session": session}
         options |= {"request_id": request_id, "retry": retry}
@@ -459,10 +460,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                     return default if value is None else codec.read_value(value, self._what, key)
             view = self._core.view(key)
         else:
-            if options and self._parts.agreed:
-                entry = self._reads.at_once(key, options)
-                if entry is not None:
-                    return self._shown(key, entry.value, default)
+            if options and self._parts.agreed and (entry := self._reads.at_once(key, options)):
+                return self._shown(key, entry.value, default)
             view = (await self._read(key, options)).view
         if view.conflict:
             raise siblings_error(self._core.what(key), view, self._defaults.siblings_max)
@@ -492,7 +491,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             None if view.value is None else codec.show_value(view.value, self._what, key),
             view.version,
             view.type,
-            str(self._wanted_read(key, options).level),
+            str(wanted_read(self._core, self._defaults, key, options, crdt=False).level),
             seen.degraded,
             tuple(codec.show_value(value, self._what, key) for value in view.siblings),
             seen.host,
@@ -520,7 +519,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
     ) -> Any:
         """Return the value of a CRDT, or None if it does not exist. Typed handles call this."""
         view = (await self._read(key, options, crdt=True, among=among)).view
-        if view.version is not None and view.type != kind and view.exists:
+        if view.exists and view.type != kind:
             raise WrongType(f"{self._core.what(key)} is a {view.type}, not a {kind}")
         return self._shown(key, view.value, None)
 
@@ -725,11 +724,14 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             options, core = await self._ready(options), self._core
             asked = wanted(core, self._defaults, key, options, crdt=crdt)
             if asked.request_id:
-                scope, arguments = thing_of(core.name, key), intent()
+                scope = thing_of(core.name, key)
+                arguments = intent()
                 fingerprint = self._plane.group.once.fingerprint(scope, asked.request_id, arguments)
                 asked = asked._replace(intent=arguments, fingerprint=fingerprint)
             try:
-                return await write(asked)
+                if asked.retry is None:
+                    return await write(asked)
+                return await self._writes.requests.request(asked, write)
             except NoQuorum as error:
                 add_advice(error)
                 raise
@@ -737,9 +739,6 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 if not core.is_deleted:
                     raise
             options = {**options, "timeout": self._plane.left(asked.until)}
-
-    def _wanted_read(self, key: str, options: Any, *, crdt: bool = False) -> Any:
-        return wanted_read(self._core, self._defaults, key, options, crdt=crdt)
 
     async def _read(
         self,
@@ -751,15 +750,15 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         needs_version: bool = False,
     ) -> ReadResult:
         check_key(key)
-        asked = self._wanted_read(key, options, crdt=crdt)
+        asked = wanted_read(self._core, self._defaults, key, options, crdt=crdt)
         await self._ready(options)
-        core, reads = self._core, self._reads if among is None else self._reads.asked_for(among)
+        reads = self._reads if among is None else self._reads.asked_for(among)
         try:
             seen = await reads.read(key, *asked, needs_version=needs_version)
         except NoQuorum as error:
             add_advice(error)
             raise
-        if not core.is_deleted:
+        if not self._core.is_deleted:
             return seen
         options = {**options, "timeout": self._plane.left(asked.until)}
         return await self._read(key, options, crdt=crdt, among=among, needs_version=needs_version)

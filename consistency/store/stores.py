@@ -113,9 +113,9 @@ class HostStores:
     ) -> StoreDef:
         what = f"store {check_store_name(name)!r}"
         name = self.plane.catalog.storage_name(name)
-        known = self.plane.catalog.agreed.get(name) or self.plane.catalog.peek(name)
+        known = self.plane.catalog.find(name)
         if replicas is None:
-            replicas = 3 if known is None else known.replicas
+            replicas = known.replicas if known else 3
         if resolver is None:
             resolver = ("lww" if merge is None else "merge") if known is None else known.resolver
         levels.check_count("replicas", replicas, REPLICAS_MAX_HOSTS, what)
@@ -129,10 +129,11 @@ class HostStores:
                 )
             if merge is not None and merge is not semantic_merge:
                 check_merge(merge, samples)
-        return StoreDef(name, resolver, merge, replicas, SIBLINGS_MAX).check()
+        return StoreDef(name, resolver, merge, replicas).check()
 
     def _parts_of(self, declared: StoreDef, *, defined: bool) -> StoreComponents:
-        name, catalog = declared.name, self.plane.catalog
+        name = declared.name
+        catalog = self.plane.catalog
         known = catalog.agreed.get(name)
         if known is None and (peeked := catalog.peek(name)) is not None:
             catalog.compare(declared, peeked)
@@ -155,7 +156,8 @@ class HostStores:
         parts = self._parts.get(name)
         if parts is None:
             core = Keyspace(self.plane, definition)
-            writes, reads = Writes(core, self.forward, self.request_ids), Reads(core, self.forward)
+            writes = Writes(core, self.forward, self.request_ids)
+            reads = Reads(core, self.forward)
             parts = self._parts[name] = StoreComponents(
                 core, writes, reads, Listing(core, self.forward), StoreLogStorage
             )
@@ -181,16 +183,16 @@ class HostStores:
         parts.agreed = self._is_agreed(agreed.name) and not self.plane.replica.refill
 
     def _is_agreed(self, name: str) -> bool:
-        plane = self.plane
         return (
-            plane.placement is not None
-            and name in plane.catalog.agreed
+            self.plane.placement is not None
+            and name in self.plane.catalog.agreed
             and name not in self._refused
         )
 
     async def _ask(self, declared: StoreDef) -> None:
         """Register the store with the group, retrying until the group answers."""
-        plane, name = self.plane, declared.name
+        plane = self.plane
+        name = declared.name
         what = f"the definition of store {name!r}"
         declare = self._declarations.get(name)
         try:
@@ -200,13 +202,12 @@ class HostStores:
                         await plane.group.read_point("local", ASK_S)
                         declared = declare()
                     await plane.catalog.agree(declared, ASK_S)
-                    if not plane.keyring.is_ready():
-                        await plane.keyring.ready(ASK_S)
+                    await plane.keyring.ready(ASK_S)
                     break
                 except Unavailable as error:
                     plane.check()
                     plane.group.error_log.ended(what, error)
-                    await plane.notification.wait(plane.clock.monotonic() + PROVISIONAL_AFTER_S / 4)
+                    await plane.notification.wait(plane.after(PROVISIONAL_AFTER_S / 4))
         except ConfigError as error:
             self._refused[name] = error
             plane.context.on_problem(str(error))
@@ -221,14 +222,15 @@ class HostStores:
 
     async def _ready(self, parts: StoreComponents, until: float) -> None:
         """Wait for the store's definition and the ring, or else use the provisional definition."""
-        plane, name = self.plane, parts.core.name
+        plane = self.plane
+        name = parts.core.name
         await self._wait_for_keys(parts.core, until)
 
         def settled() -> bool:
             return self._is_agreed(name) or name in self._refused or parts.core.is_deleted
 
         if not settled() and not plane.context.cut_off():
-            now = plane.clock.monotonic()
+            now = plane.now()
             await plane.notification.until(settled, min(until, now + PROVISIONAL_AFTER_S))
             # A group that is only slow is worth waiting for: without a ring, no owner is known.
             await plane.notification.until(
@@ -299,7 +301,7 @@ class HostStores:
 
     def _merge_of(self, name: str) -> Any:
         parts = self._parts.get(name)
-        return None if parts is None else parts.core.definition.merge
+        return parts and parts.core.definition.merge
 
     def _on_placement(self) -> None:
         for name, parts in self._parts.items():
@@ -326,7 +328,7 @@ class HostStores:
         if method in (rpc.FETCH, rpc.VERSION) and not parts.core.is_home(key):
             raise NotCommitted(f"host {self.plane.host_id!r} does not own key {key!r}")
         if method == rpc.VERSION:
-            return list(version_of(self.plane.replica.read(parts.core.name, key)))
+            return list(version_of(parts.core.state(key)))
         if method == rpc.FETCH:
             flat, strong, stamp, wait_ms = args[2:]
             past = past_of(flat, strong, stamp)
@@ -334,7 +336,7 @@ class HostStores:
             parts.writes.refuse_missing(key, past)
             if not parts.core.is_home(key):
                 raise NotCommitted(f"key {key!r} has moved away from {self.plane.host_id!r}")
-            if not await parts.reads.synced(key, self.plane.clock.monotonic() + ASK_S):
+            if not await parts.reads.synced(key, self.plane.after(ASK_S)):
                 raise NotCommitted(
                     f"host {self.plane.host_id!r} has not written {key!r} to disk yet"
                 )
@@ -352,28 +354,24 @@ class HostStores:
         plane = self.plane
         if plane.lacks_keys():
             raise NotCommitted(str(plane.refill_error()))  # so that the peer tries another owner
-        if plane.placement is None:
-            wait_until = plane.clock.monotonic() + PROVISIONAL_AFTER_S
-            if not await plane.notification.until(lambda: plane.placement is not None, wait_until):
-                plane.check()
-                raise NotCommitted(f"host {plane.host_id!r} does not know yet who owns which keys")
+        if not await plane.wait_for_ring(plane.after(PROVISIONAL_AFTER_S)):
+            plane.check()
+            raise NotCommitted(f"host {plane.host_id!r} does not know yet who owns which keys")
 
     async def _await_definition(self, name: str) -> None:
         """Wait briefly for a new store's definition, which the requester may have applied first."""
         plane = self.plane
-        until = plane.clock.monotonic() + DEFINITION_WAIT_S
-        while name not in plane.catalog.agreed and plane.catalog.peek(name) is None:
-            if not plane.left(until):
-                return
+        until = plane.after(DEFINITION_WAIT_S)
+        while plane.catalog.find(name) is None and plane.left(until):
             await plane.notification.wait(until)
             plane.check()
 
     def _asked_for(self, name: Any) -> StoreComponents:
-        parts, catalog = self._parts.get(check_store_name(name)), self.plane.catalog
+        parts = self._parts.get(check_store_name(name))
+        catalog = self.plane.catalog
         if parts is not None and name in catalog.agreed:
             return parts
-        definition = catalog.agreed.get(name) or catalog.peek(name)
-        if definition is None:
+        if (definition := catalog.find(name)) is None:
             raise NotCommitted(f"host {self.plane.host_id!r} does not know store {name!r} yet")
         if name not in catalog.agreed:
             catalog.take(definition._replace(merge=self._merge_of(name)))
@@ -381,7 +379,7 @@ class HostStores:
 
     def _until(self, wait_ms: Any) -> float:
         """Return the monotonic time at which the requesting host stops waiting."""
-        return self.plane.clock.monotonic() + min(max(int(wait_ms), 0), 60_000) / 1000
+        return self.plane.after(min(max(int(wait_ms), 0), 60_000) / 1000)
 
     async def _read(self, parts: StoreComponents, key: str, args: list[Any]) -> Any:
         level, flat, strong, stamp, wait_ms, *among = args
@@ -415,11 +413,10 @@ class HostStores:
 
 def _level_of(level: Any) -> ReadLevel:
     """Parse a read level from a message. Raises `UsageError`."""
-    if level == ["local"]:
-        return "local"
-    if level == ["session"]:
-        return "session"
-    if level[0] == "bounded":
-        _, ms, versions = level
-        return levels.bounded(ms=ms, versions=versions)
-    raise UsageError(f"unsupported read level {level!r:.60} in a request from another host")
+    match level:
+        case ["local" | "session" as name]:
+            return name
+        case ["bounded", ms, versions]:
+            return levels.bounded(ms=ms, versions=versions)
+        case _:
+            raise UsageError(f"unsupported read level {level!r:.60} in a request from another host")

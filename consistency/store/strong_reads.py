@@ -31,7 +31,7 @@ class StrongReads:
 
     async def linearizable(self, key: str, until: float) -> View:
         """Read the last strong write, and warn if the key has a newer value."""
-        core, plane = self._core, self._plane
+        core = self._core
         if (state := core.crdt(key)) is not None:
             raise UsageError(
                 f"{core.what(key)} is a {state.kind}, which has no linearizable read; use local, "
@@ -39,12 +39,12 @@ class StrongReads:
             )
         await core.refuse_without_majority(key, until)
         record = await self._record(key, until)
-        if core.name not in plane.shadowed.warned_reads:
+        if core.name not in self._plane.shadowed.warned_reads:
             if core.is_home(key):
                 self._warn_if_hidden(key, None)
             elif not self._is_looking and adoption.may_be_weak_elsewhere(core, key):
                 self._is_looking = True
-                plane.spawn(self._look_for_hidden_value(key), "look for a hidden value")
+                self._plane.spawn(self._look_for_hidden_value(key), "look for a hidden value")
         return strong_view(record)
 
     async def latest(self, key: str, after: Past, until: float, *, needs_version: bool) -> View:
@@ -63,8 +63,7 @@ class StrongReads:
         record = core.record(key)
         if crdt := adoption.crdt_of(core, key, remote):
             return crdt
-        newer = adoption.newer_write(core, key, remote)
-        if newer is None:
+        if (newer := adoption.newer_write(core, key, remote)) is None:
             return strong_view(record)
         # An adopted value would hide the concurrent values that siblings and merges must keep.
         if not newer.conflict and (needs_version or core.definition.resolver == "lww"):
@@ -78,7 +77,7 @@ class StrongReads:
 
     async def _record(self, key: str, until: float) -> StrongRecord:
         plane = self._plane
-        started = plane.clock.monotonic()
+        started = plane.now()
         record = await plane.strong.read(self._core.name, key, plane.left(until))
         plane.strong_fresh_at = max(plane.strong_fresh_at, started)
         return record
@@ -94,5 +93,5 @@ class StrongReads:
     def _warn_if_hidden(self, key: str, remote: View | None) -> None:
         core = self._core
         newer = adoption.newer_write(core, key, remote)
-        if newer is not None and newer.value != core.record(key).value:
+        if newer and newer.value != core.record(key).value:
             self._plane.shadowed.warn_of_read(core.name, core.what(key))

@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store import adoption
-from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
-from quorate.consistency.store.rpc import NO_PAST, StoreRpc
+from quorate.consistency.store.keyspace import NO_PAST, Keyspace, UpdateRequest
+from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View
 from quorate.consistency.strong_plane import (
@@ -40,35 +40,34 @@ class StrongWrites:
 
     async def put(self, key: str, value: bytes | None, wanted: UpdateRequest) -> StrongWrite:
         """Write a value; None deletes."""
-        core, plane = self._core, self._plane
+        core = self._core
         remote = newer = None
         if value is None or core.record(key).value is None:  # it could be a CRDT
             remote = await self._owner_view(key, wanted.until, NO_PAST)
             newer = adoption.newer_write(core, key, remote) if value is None else None
-        if newer is not None and not newer.conflict:
+        if newer and not newer.conflict:
             # After the adoption, the group decides which of several deletes removes the value.
             with suppress(StorageFull):
                 await adoption.adopt(core, key, newer, wanted.until)
                 newer = None
-        write = await plane.strong.put(
+        write = await self._plane.strong.put(
             core.name,
             key,
             value,
             floor=self._floor(key, wanted, remote),
             version=REPORT_VALUE if value is None else -1,
-            timeout_s=plane.left(wanted.until),
+            timeout_s=self._plane.left(wanted.until),
             request_id=wanted.request_id,
             intent=wanted.intent,
         )
-        return write if newer is None else write._replace(is_change=newer.exists)
+        return write._replace(is_change=newer.exists) if newer else write
 
     async def update(self, key: str, function: Modify, wanted: UpdateRequest) -> StrongWrite:
         """Apply `function` to the key's value, after this host's earlier updates of the key."""
-        plane = self._plane
         target = UpdateTarget(STORE_PREFIX + self._core.name, key, 0)
         writer = _UpdateWriter(self, self._core, key, wanted)
-        timeout = plane.left(wanted.until) if wanted.has_timeout else None
-        return await write_in_turn(plane.group, target, writer, function, timeout)
+        timeout = self._plane.left(wanted.until) if wanted.has_timeout else None
+        return await write_in_turn(self._plane.group, target, writer, function, timeout)
 
     async def update_now(
         self,
@@ -79,7 +78,8 @@ class StrongWrites:
         add_writes: WriteExtender,
     ) -> StrongWrite:
         """Apply `function` to the key's value. Its result replaces a weak write in one command."""
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         if wanted.start_from == "newest":
             await self._forward.gather(core, key, wanted.until, wanted.after)
             core.refuse_crdt(key, "a strong update")
@@ -88,7 +88,8 @@ class StrongWrites:
             is_latest = wanted.start_from is None
             after = wanted.after if is_latest else NO_PAST
             remote = await self._owner_view(key, wanted.until, after, is_required=is_latest)
-        ignored, result = None, b""
+        ignored = None
+        result = b""
         seen_stamp = math.inf
 
         def change(value: bytes | None) -> bytes:
@@ -126,7 +127,8 @@ class StrongWrites:
 
         Raises `Refused`.
         """
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         remote = await self._owner_view(key, wanted.until, wanted.after, is_required=not version)
         if adoption.is_weak(remote or core.view(key)):
             # A stale record could make a delete look as if it changed nothing.
@@ -157,7 +159,8 @@ class StrongWrites:
 
     async def promote(self, key: str, wanted: UpdateRequest) -> StrongWrite:
         """Write what a local read shows, unless the group has something newer."""
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         if not core.is_home(key):
             await self._forward.fetch(core, key, wanted.until, wanted.after)
         while True:
@@ -189,7 +192,7 @@ class StrongWrites:
 
     def _floor(self, key: str, wanted: UpdateRequest, view: View | None) -> int:
         """A strong write is later than all that this host and the session have seen of the key."""
-        state = self._plane.replica.read(self._core.name, key)
+        state = self._core.state(key)
         forwarded = self._plane.forwarded.last(self._core.name, key).version
         return max(wanted.after.stamp, *(seen.stamp for seen in (state, view, forwarded) if seen))
 
@@ -197,7 +200,8 @@ class StrongWrites:
         self, key: str, until: float, after: Past, *, is_required: bool = False
     ) -> View | None:
         """Return `adoption.owner_view`. Raises `WrongType` if the owner has a CRDT."""
-        core, rpc = self._core, self._forward
+        core = self._core
+        rpc = self._forward
         view = await adoption.owner_view(core, rpc, key, until, after, is_required=is_required)
         if view and adoption.crdt_of(core, key, view):
             raise WrongType(

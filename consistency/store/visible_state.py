@@ -8,6 +8,7 @@ older than it. Remaining concurrent values are merged by the store's function or
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Any, NamedTuple
 
 from quorate.consistency.crdt.sets import Elements
@@ -26,7 +27,9 @@ from quorate.consistency.replica.states import (
 from quorate.consistency.store.merge_functions import MergeFailed
 from quorate.consistency.store.receipts import Version
 from quorate.consistency.strong_plane import ABSENT, StrongRecord
+from quorate.consistency.versions.vectors import join_into
 from quorate.core.errors import Siblings, TooManySiblings
+from quorate.core.structures.shapes import are_all
 from quorate.core.values import codec
 
 REGISTER = "register"
@@ -52,26 +55,18 @@ class View(NamedTuple):
     """The highest stamp that the read observed."""
 
     def to_plain(self) -> list[Any]:
-        version = None if self.version is None else list(self.version)
-        return [
-            self.type,
-            self.exists,
-            self.value,
-            version,
-            list(self.siblings),
-            self.conflict,
-            flat(self.saw),
-            self.stamp,
-        ]
+        version = self.version and list(self.version)
+        return [*self[:3], version, list(self.siblings), self.conflict, flat(self.saw), self.stamp]
 
     @classmethod
     def from_plain(cls, plain: Any) -> View:
         """Parse a view from a message. Raises `ValueError` or `TypeError`."""
         kind, exists, value, version, siblings, conflict, saw, stamp = plain
-        if not (value is None or type(value) is bytes) or type(exists) is not bool:
-            raise ValueError("not a view")
-        if not all(type(one) is bytes for one in siblings) or not all(
-            type(number) is int for number in (*saw, stamp, *(version or ()))
+        if not (
+            (value is None or type(value) is bytes)
+            and type(exists) is bool
+            and are_all(bytes, siblings)
+            and are_all(int, (*saw, stamp, *(version or ())))
         ):
             raise ValueError("not a view")
         return cls(
@@ -143,8 +138,7 @@ def _crdt_view(state: CrdtState, among: Sequence[bytes] | None) -> View:
         value = codec.recode(crdt.value())
     actor, seq = max(saw.items(), default=(0, 0))
     version = Version(actor, seq, state.stamp)
-    for at, last in state.deps.items():
-        saw[at] = max(last, saw.get(at, 0))
+    join_into(saw, state.deps)
     alive = not crdt.is_empty()
     return View(state.kind, alive, value, version, (value,), "", saw, state.stamp)
 
@@ -171,10 +165,10 @@ def _concurrent_view(newest_first: list[RegisterEntry], saw: Vector, merge: Merg
     living = [entry for entry in newest_first if entry.value is not None]
     top = living[0] if living else newest_first[0]
     version = Version(top.actor, top.seq, top.stamp)
-    values = tuple(entry.value for entry in living if entry.value is not None)
     by_content: dict[bytes, bytes] = {}
-    for data in values:
-        by_content.setdefault(codec.without_details(data), data)
+    for entry in living:
+        assert entry.value is not None
+        by_content.setdefault(codec.without_details(entry.value), entry.value)
     distinct = tuple(by_content.values())
     stamp = newest_first[0].stamp
     value = top.value
@@ -201,13 +195,12 @@ def seen_of(entries: list[RegisterEntry]) -> Vector:
     for entry in entries:
         if entry.seq > saw.get(entry.actor, 0):
             saw[entry.actor] = entry.seq
-        for actor, seq in (entry.deps or {}).items():
-            if seq > saw.get(actor, 0):
-                saw[actor] = seq
+        if entry.deps:
+            join_into(saw, entry.deps)
     return saw
 
 
-def siblings_error(what: str, view: View, siblings_max: int) -> Siblings | TooManySiblings:
+def siblings_error(what: str, view: View, siblings_max: float = inf) -> Siblings | TooManySiblings:
     """Build the error for a key with unresolved concurrent values."""
     if len(view.siblings) > siblings_max:
         return TooManySiblings(

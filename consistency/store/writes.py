@@ -33,6 +33,7 @@ from quorate.consistency.store.request_ids import FirstResult, RequestIds, made_
 from quorate.consistency.store.rpc import StoreRpc, unpacked
 from quorate.consistency.store.strong_writes import StrongWrites
 from quorate.consistency.store.tokens import Past
+from quorate.consistency.store.visible_state import siblings_error
 from quorate.consistency.strong_plane import StrongWrite, raise_refusal, thing_of
 from quorate.core.coordination.read_modify_write import modified
 from quorate.core.errors import (
@@ -40,7 +41,6 @@ from quorate.core.errors import (
     NoQuorum,
     NotLeader,
     Partitioned,
-    Siblings,
     StaleReplica,
     Timeout,
     UsageError,
@@ -52,7 +52,6 @@ from quorate.core.group.submitter import Applied
 from quorate.core.machine.request_ids import is_repeat
 from quorate.core.machine.results import FAILED
 from quorate.core.overload_errors import OverloadTimeout
-from quorate.core.values import codec
 
 # --------------------------------------------------------------------------------------------------
 # Delays the first updates after a restart briefly, so that the host can keep its actor.
@@ -76,7 +75,7 @@ async def wait_for_actor(plane: StoreContext, until: float) -> None:
     """
     actor_selector = plane.replica.actor_selector
     if actor_selector.pending:
-        share_ends = plane.clock.monotonic() + plane.left(until) * WAIT_SHARE_RATIO
+        share_ends = plane.after(plane.left(until) * WAIT_SHARE_RATIO)
         await plane.notification.until(
             lambda: not actor_selector.pending, min(actor_selector.wait_until, share_ends)
         )
@@ -104,7 +103,6 @@ class DirectWrites:
         self._group = plane.group
         self._replica = plane.replica
         self._writer = plane.replica.writer
-        self._monotonic = plane.clock.monotonic
         self._holders: tuple[int, tuple[str, ...]] = 0, ()
         """A log index, and the hosts known to have it. The writes of one entry share them."""
 
@@ -112,16 +110,15 @@ class DirectWrites:
         self, key: str, value: bytes, timeout: float | None
     ) -> Awaitable[Applied] | None:
         """Start to write an encoded value. The caller must await the result at once."""
-        plane, group = self._plane, self._group
-        if plane.is_stopped or not (group.leader and group.quorum_reachable):
+        if self._plane.is_stopped or not (self._group.leader and self._group.quorum_reachable):
             return None
         if not self._core.whole and may_be_weak_elsewhere(self._core, key):
             return None
         state = self._replica.read(self._name, key)
         if self._writer.clock_error or isinstance(state, CrdtState):
             return None
-        stamp = self._replica.hlc.now(0 if state is None else state.stamp)
-        return plane.strong.propose(self._name, key, value, stamp, -1, timeout)
+        stamp = self._replica.hlc.now(state.stamp if state else 0)
+        return self._plane.strong.propose(self._name, key, value, stamp, -1, timeout)
 
     def put(
         self, key: str, value: bytes, level: Any, timeout: float | None
@@ -162,8 +159,9 @@ class DirectWrites:
 
     async def _durable(self, seq: int, stamp: int, level: UpdateLevel, seconds: float) -> Receipt:
         """Wait until the update is on this host's disk, and return its receipt."""
-        plane, actor = self._plane, self._writer.actor
-        await plane.durable.wait(seq, self._monotonic() + seconds)
+        plane = self._plane
+        actor = self._writer.actor
+        await plane.durable.wait(seq, plane.now() + seconds)
         version = new_version((actor, seq, stamp))
         return new_receipt(
             (level, level, version, None, None, plane.me, True, plane.epoch, plane.keyring)
@@ -176,7 +174,8 @@ class DirectWrites:
             raise_refusal(self._name, key, answer)
         if self._holders[0] != index:
             self._holders = index, plane.context.strong_holders(index)
-        version, holders = new_version((GROUP, answer[1], answer[2])), self._holders[1]
+        version = new_version((GROUP, answer[1], answer[2]))
+        holders = self._holders[1]
         return new_receipt(
             ("strong", "strong", version, term, index, holders, True, plane.epoch, plane.keyring)
         )
@@ -200,19 +199,20 @@ class Writes:
 
     def __init__(self, core: Keyspace, forward: StoreRpc, requests: RequestIds) -> None:
         self._core = core
-        self._requests = requests
+        self.requests = requests
         self._forward = forward
         self._plane = core.plane
         self._group = StrongWrites(core, forward)
 
     def made_locally(self, key: str, request_id: str) -> bool:
         """Return whether this host knows a session, eventual or CRDT update with this ID."""
-        return bool(request_id) and self._requests.known(self._core, key, request_id)
+        return bool(request_id) and self.requests.known(self._core, key, request_id)
 
     def _refuse_strong_id(self, key: str, wanted: UpdateRequest) -> None:
         """Raises `UsageError` if a strong write of the key was made under the request ID."""
         if wanted.request_id and wanted.level != "strong":
-            once, name = self._plane.group.once, self._core.name
+            once = self._plane.group.once
+            name = self._core.name
             if any(once.is_done(thing_of(name, key, n), wanted.request_id) for n in (-1, 0)):
                 raise UsageError(
                     f"{self._core.what(key)}: request ID {wanted.request_id!r} was already used at "
@@ -223,8 +223,6 @@ class Writes:
 
     async def put(self, key: str, value: bytes | None, wanted: UpdateRequest) -> Receipt:
         """Write an encoded value; None deletes."""
-        if wanted.retry is not None:
-            return await self._requests.request(wanted, partial(self.put, key, value))
         locally = partial(self.local, key, self._putting(key, value), ["put", value])
         if wanted.level == "strong":
             return await self._strong(key, wanted, partial(self._group.put, key, value), locally)
@@ -232,23 +230,18 @@ class Writes:
         return await locally(wanted)
 
     def _putting(self, key: str, value: bytes | None) -> Make:
-        core = self._core
         return lambda deps, floor: self._plane.replica.put(
-            core.name,
+            self._core.name,
             key,
             value,
             deps=deps,
-            floor=max(floor, core.floor(key)),
+            floor=max(floor, self._core.floor(key)),
         )
 
     async def update(
         self, key: str, function: Function, default: Any, wanted: UpdateRequest
     ) -> Receipt:
         """Read, apply `function` and write: atomically on this host, or cluster-wide if strong."""
-        if wanted.retry is not None:
-            return await self._requests.request(
-                wanted, partial(self.update, key, function, default)
-            )
         locally = partial(self._update_locally, key, function, default)
         if wanted.level == "strong":
             change = partial(modified, function, default, None, self._core.what(key))
@@ -276,17 +269,14 @@ class Writes:
                 past = past._replace(vector=joined(dict(past.vector), {actor: seq}))
             await self._forward.fetch(core, key, wanted.until, past)
             if wanted.request_id:
-                await self._requests.fetch(core, key, wanted, self._forward)
+                await self.requests.fetch(core, key, wanted, self._forward)
             await self.caught_up(key, wanted.after, wanted.until)
-        if wanted.request_id and await self._requests.find(core, key, wanted) is not None:
+        if wanted.request_id and await self.requests.find(core, key, wanted) is not None:
             return await self.make_here(key, made_before, wanted)
         self.refuse_missing(key, wanted.after)
         view = core.view(key)
         if view.conflict:
-            raise Siblings(
-                f"{core.what(key)}: {view.conflict}; read them with siblings() and put one value",
-                [codec.show_value(value, core.what(key)) for value in view.siblings],
-            )
+            raise siblings_error(core.what(key), view)
         value = modified(function, default, None, core.what(key), view.value)
         return await self.make_here(key, self._putting(key, value), wanted)
 
@@ -300,18 +290,18 @@ class Writes:
         fallback: Callable[[UpdateRequest], Awaitable[Receipt]],
     ) -> Receipt:
         """Attempt a strong write, and fall back to a local one if the policy is `degraded`."""
-        core, plane = self._core, self._plane
+        core = self._core
         refuse_local_options(core.what(key), wanted)
         core.refuse_crdt(key, "a strong update")
         await core.refuse_cut_off(wanted.on_partition, key, wanted.until)
         degraded = wanted.on_partition == "degraded"
         if wanted.request_id and may_be_weak_elsewhere(core, key):
-            await self._requests.fetch(core, key, wanted, self._forward)
+            await self.requests.fetch(core, key, wanted, self._forward)
         if self.made_locally(key, wanted.request_id):
             return await self.make_here(key, made_before, wanted)
         try:
             await core.refuse_without_majority(key, wanted.until)
-            share = plane.clock.monotonic() + plane.left(wanted.until) * STRONG_SHARE_RATIO
+            share = self._plane.after(self._plane.left(wanted.until) * STRONG_SHARE_RATIO)
             write = await attempt(
                 wanted._replace(until=share, has_timeout=True) if degraded else wanted
             )
@@ -341,8 +331,6 @@ class Writes:
         self, key: str, value: bytes | None, version: int, wanted: UpdateRequest
     ) -> Receipt:
         """Write strongly if the key has this version (0: does not exist). Raises `Refused`."""
-        if wanted.retry is not None:
-            return await self._requests.request(wanted, partial(self.cas, key, value, version))
         core = self._core
         core.refuse_crdt(key, "cas")
         await core.refuse_cut_off(wanted.on_partition, key, wanted.until)
@@ -361,8 +349,6 @@ class Writes:
         self, key: str, kind: str, op: str, args: list[Any], wanted: UpdateRequest
     ) -> Receipt:
         """Apply one operation of a CRDT."""
-        if wanted.retry is not None:
-            return await self._requests.request(wanted, partial(self.operate, key, kind, op, args))
         core = self._core
         core.refuse_strong(key, kind)
 
@@ -381,9 +367,8 @@ class Writes:
 
     async def for_another(self, key: str, call: Any, wanted: UpdateRequest) -> Receipt:
         """Apply an update that another host has forwarded, without forwarding it again."""
-        core = self._core
-        if not core.is_home(key) or not self._plane.is_member(self._plane.host_id):
-            raise core.not_owner_error(key)
+        if not self._core.is_home(key) or not self._plane.is_member(self._plane.host_id):
+            raise self._core.not_owner_error(key)
         self._plane.group.once.tracker.track(wanted.request_id, is_remote=True)
         if call[0] == "op":
             _, kind, op, args = call
@@ -401,14 +386,13 @@ class Writes:
         await core.refuse_cut_off(wanted.on_partition, key, wanted.until)
         if not core.is_home(key):
             refuse_weak_write(self._plane.group, core.name)
-            receipt = await self._forward.write(core, key, call, wanted)
-            if receipt is not None:
+            if (receipt := await self._forward.write(core, key, call, wanted)) is not None:
                 return receipt
             if self._plane.lacks_keys():  # it may have lost the request ID, or a set's elements
                 raise self._plane.refill_error()
-        reached = core.is_home(key) or bool(self._plane.nearest(core.homes(key)))
+        reached = core.is_home(key) or bool(core.nearest_owners(key))
         await self.caught_up(key, wanted.after, wanted.until)
-        if not reached and self._plane.nearest(core.homes(key)):
+        if not reached and core.nearest_owners(key):
             # A host that has just started connects to the owners during that wait.
             receipt = await self._forward.write(core, key, call, wanted)
             if receipt is not None:
@@ -421,28 +405,27 @@ class Writes:
         Raises:
             StaleReplica: The key may have a value, or an update in `past`, that is not here.
         """
-        core, plane = self._core, self._plane
+        core = self._core
         if core.whole:
             return
         core.refuse_orphaned(key)
-        shard = plane.replica.partition_of(core.name, key), core.definition.replicas
         if core.may_miss(key, past):
+            hosts = ", ".join(sorted(self._plane.unheard(*core.shard(key))))
             raise StaleReplica(
                 f"{core.what(key)}: its value may exist only on hosts that are unreachable "
-                f"({', '.join(sorted(plane.unheard(*shard)))}). Start them, or remove them from "
+                f"({hosts}). Start them, or remove them from "
                 "the cluster if they are lost; nothing was written"
             )
 
     async def caught_up(self, key: str, past: Past, until: float) -> None:
         """Wait until this host has `past`, so that the update follows the session's history."""
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         if plane.replica.writer.is_behind:  # not later: `update` must read and write in one step
             await plane.wait_for_disk(until)
         if plane.replica.actor_selector.pending:
             await wait_for_actor(plane, until)
-        if not core.covers(past) and not await plane.notification.until(
-            lambda: core.covers(past), until
-        ):
+        if not core.covers(past) and not await core.wait_to_cover(past, until):
             plane.check()
             raise StaleReplica(
                 f"{core.what(key)}: host {plane.host_id!r} did not receive this session's earlier "
@@ -461,29 +444,30 @@ class Writes:
         if past.strong:
             deps[GROUP] = past.strong
         request_id = wanted.request_id
-        done = await self._requests.find(self._core, key, wanted) if request_id else None
-        again = done is not None
-        if done is not None and not is_repeat(done.fingerprint, wanted.fingerprint):
-            raise reuse_error(self._core.what(key), request_id)
-        if done is None:
+        done = await self.requests.find(self._core, key, wanted) if request_id else None
+        if again := done is not None:
+            if not is_repeat(done.fingerprint, wanted.fingerprint):
+                raise reuse_error(self._core.what(key), request_id)
+        else:
             if wanted.wait_for > 1:
                 await self._admit_replication(key, wanted)
             self._core.refuse_deleted()
             refuse_weak_write(plane.group, self._core.name)
             if request_id:
-                self._requests.admit(self._core, key, request_id)
+                self.requests.admit(self._core, key, request_id)
             is_change = not is_delete or self._core.view(key).exists
             update = make(deps or None, past.stamp)
             done = FirstResult(
                 Version(own, update.seq, update.stamp), is_change, wanted.fingerprint
             )
             if request_id:
-                self._requests.keep(self._core, key, request_id, done)
-        version, replicas = done.version, plane.me
+                self.requests.keep(self._core, key, request_id, done)
+        version = done.version
+        replicas = plane.me
         if not wanted.durable:
             await plane.breathe()
         elif again:
-            replicas = await self._requests.heard(self._core, key, version, wanted)
+            replicas = await self.requests.heard(self._core, key, version, wanted)
         elif wanted.wait_for == 1:
             await plane.durable.wait(version.seq, wanted.until)
         else:
@@ -493,7 +477,9 @@ class Writes:
 
     async def _admit_replication(self, key: str, wanted: UpdateRequest) -> None:
         """Raise `Overloaded` if enough owners would not have an update by its deadline."""
-        plane, replica, now = self._plane, self._plane.replica, self._plane.clock.monotonic()
+        plane = self._plane
+        replica = plane.replica
+        now = plane.now()
         owners = self._core.homes(key)
         peers = [p for p in replica.outgoing.peers.values() if p.greeted and p.host in owners]
         waits_s = sorted(
@@ -501,7 +487,7 @@ class Writes:
         )
         wait_s = max(waits_s[: wanted.wait_for - 1], default=0.0)
         if refusal := plane.backlog.check(self._core.name, wait_s, wanted.until, now):
-            await fail_soon(plane.group.own_loop.create_future(), refusal)
+            await fail_soon(plane.future(), refusal)
 
 
 def _is_delete(call: list[Any]) -> bool:

@@ -13,9 +13,11 @@ Source: Almeida, Shoker, Baquero, "Delta State Replicated Data Types" (2018), se
 from __future__ import annotations
 
 from bisect import bisect_left
-from itertools import pairwise
-from typing import Any, Final, cast
+from dataclasses import dataclass, field
+from itertools import batched, pairwise
+from typing import Any, Final
 
+from quorate.core.structures.shapes import is_list
 from quorate.core.values.codec import Malformed
 
 GREATEST_SEQ: Final = (1 << 63) - 1
@@ -26,12 +28,10 @@ Spans = tuple[int, ...]
 
 def union(a: Spans, b: Spans) -> Spans:
     """All dots of both; linear in the number of intervals."""
-    pairs = sorted([*zip(a[::2], a[1::2], strict=True), *zip(b[::2], b[1::2], strict=True)])
     merged: list[int] = []
-    for low, high in pairs:
+    for low, high in sorted(batched(a + b, 2, strict=True)):
         if merged and low <= merged[-1]:
-            if high > merged[-1]:
-                merged[-1] = high
+            merged[-1] = max(high, merged[-1])
         else:
             merged += (low, high)
     return tuple(merged)
@@ -42,7 +42,8 @@ def common(a: Spans, b: Spans) -> Spans:
     found: list[int] = []
     at = to = 0
     while at < len(a) and to < len(b):
-        low, high = max(a[at], b[to]), min(a[at + 1], b[to + 1])
+        low = max(a[at], b[to])
+        high = min(a[at + 1], b[to + 1])
         if low < high:
             found += (low, high)
         if a[at + 1] < b[to + 1]:
@@ -66,21 +67,11 @@ def inside(spans: Spans, seq: int) -> bool:
     return bisect_left(spans, seq) % 2 == 1
 
 
+@dataclass(slots=True)
 class CausalContext:
     """A set of dots. Mutable; `copy()` is cheap."""
 
-    __slots__ = ("spans",)
-
-    def __init__(self, spans: dict[int, Spans] | None = None) -> None:
-        self.spans: dict[int, Spans] = {} if spans is None else spans
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, CausalContext) and self.spans == other.spans
-
-    __hash__ = None  # pyright: ignore[reportAssignmentType]  # mutable
-
-    def __repr__(self) -> str:
-        return f"CausalContext({self.spans})"
+    spans: dict[int, Spans] = field(default_factory=dict)
 
     def contains(self, actor: int, seq: int) -> bool:
         spans = self.spans.get(actor)
@@ -103,8 +94,7 @@ class CausalContext:
         """Add the dots low+1 .. high of `actor` (none if low >= high)."""
         if low >= high:
             return
-        spans = self.spans.get(actor)
-        if spans is None:
+        if (spans := self.spans.get(actor)) is None:
             self.spans[actor] = (low, high)
         elif len(spans) == 2 and spans[0] <= low <= spans[1]:
             if high > spans[1]:
@@ -117,8 +107,7 @@ class CausalContext:
         changed = False
         mine = self.spans
         for actor, theirs in other.spans.items():
-            spans = mine.get(actor)
-            if spans is None:
+            if (spans := mine.get(actor)) is None:
                 mine[actor] = theirs
                 changed = True
             elif len(spans) == 2 and len(theirs) == 2 and spans[0] <= theirs[0] <= spans[1]:
@@ -149,25 +138,22 @@ class CausalContext:
                 low = spans[0]
                 out.append([low, spans[1] - low] if low else spans[1])
             else:
-                steps = [b - a for a, b in pairwise(spans)]
-                out.append([spans[0], *steps])
+                out.append([b - a for a, b in pairwise((0, *spans))])
         return out
 
     @classmethod
     def from_wire(cls, wire: object) -> CausalContext:
         """Invert `wire`. Raises `Malformed` for any non-canonical input."""
-        if type(wire) is not list:
+        if not is_list(wire):
             raise Malformed("a causal context must be a list")
-        items = cast("list[object]", wire)
-        if len(items) % 2:
+        if len(wire) % 2:
             raise Malformed("a causal context must be pairs of actor and intervals")
         found: dict[int, Spans] = {}
         before = 0
-        for at in range(0, len(items), 2):
-            actor = items[at]
+        for actor, spans in batched(wire, 2, strict=True):
             if type(actor) is not int or not before < actor <= GREATEST_ACTOR:
                 raise Malformed("the actors of a causal context must be ascending, 1 .. 2**53")
-            found[actor] = _spans(items[at + 1])
+            found[actor] = _spans(spans)
             before = actor
         return cls(found)
 
@@ -177,14 +163,13 @@ def _spans(wire: object) -> Spans:
         if not 0 < wire <= GREATEST_SEQ:
             raise Malformed("an interval of a causal context is empty, negative or too large")
         return (0, wire)
-    if type(wire) is not list:
+    if not is_list(wire):
         raise Malformed("intervals must be an int or a list")
-    steps = cast("list[object]", wire)
-    if not steps or len(steps) % 2:
+    if not wire or len(wire) % 2:
         raise Malformed("intervals must be pairs")
     spans: list[int] = []
     at = 0
-    for step in steps:
+    for step in wire:
         if type(step) is not int or step < 0 or (step == 0 and spans):
             raise Malformed("an interval of a causal context is empty or negative")
         at += step

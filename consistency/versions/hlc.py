@@ -34,18 +34,6 @@ class ClockAhead(Unavailable):
 class HybridClock:
     """The hybrid logical clock of one host. It is not thread-safe."""
 
-    __slots__ = (
-        "_checked_at",
-        "_clock",
-        "_difference_ms",
-        "_drift_max_ms",
-        "_last",
-        "_monotonic",
-        "_offset_ms",
-        "_slew_at",
-        "walls_agree",
-    )
-
     def __init__(self, clock: Clock, *, drift_max_ms: int = 1000) -> None:
         """Create a clock that rejects stamps more than `drift_max_ms` ahead of it."""
         self._clock = clock
@@ -90,7 +78,8 @@ class HybridClock:
         at = self._monotonic()
         if at >= self._slew_at:
             self._slew(at)
-        stamp_ms, own = stamp >> COUNTER_BITS, at * 1000.0 + self._offset_ms
+        stamp_ms = stamp >> COUNTER_BITS
+        own = at * 1000.0 + self._offset_ms
         ahead_ms = stamp_ms - int(own)
         if ahead_ms > self._drift_max_ms:
             wall = self._clock.wall() * 1000.0
@@ -139,7 +128,8 @@ class HybridClock:
         """Jump to the wall clock's time."""
         self._offset_ms += difference_ms
         self._difference_ms = 0.0
-        self._checked_at, self._slew_at = at, at + CHECK_INTERVAL_S
+        self._checked_at = at
+        self._slew_at = at + CHECK_INTERVAL_S
 
     def problem(self) -> str | None:
         """Describe a wall clock jump that this clock has not yet caught up with, or return None."""

@@ -31,8 +31,6 @@ def flow_by_size(name: str, size_bytes: int) -> Hashable:
 class LinkSpeed:
     """Measures how long a busy link takes for a byte."""
 
-    __slots__ = ("_byte_s", "_known_until", "_samples", "_sent_bytes", "_took_s")
-
     def __init__(self) -> None:
         self._samples: deque[tuple[float, float]] = deque(maxlen=SAMPLES_MAX)
         self._took_s = self._sent_bytes = self._byte_s = self._known_until = 0.0
@@ -68,7 +66,8 @@ class LinkAdmission:
     """
 
     def __init__(self, what: str, statistics: LineStatistics) -> None:
-        self._what, self._statistics = what, statistics
+        self._what = what
+        self._statistics = statistics
         self._refused: dict[Hashable, tuple[float, float]] = {}
         """By flow: until when it counts as overloaded, and the time that it must then spare."""
 

@@ -13,8 +13,6 @@ from itertools import takewhile
 class PrefixIndex[T]:
     """Items indexed by prefix. An empty index is false."""
 
-    __slots__ = ("_by_prefix", "_lengths")
-
     def __init__(self) -> None:
         self._by_prefix: dict[str, dict[T, None]] = {}
         self._lengths: dict[int, int] = {}
@@ -39,8 +37,7 @@ class PrefixIndex[T]:
         if found:
             return
         del self._by_prefix[prefix]
-        left = self._lengths.pop(len(prefix)) - 1
-        if left:
+        if left := self._lengths.pop(len(prefix)) - 1:
             self._lengths[len(prefix)] = left
 
     def of(self, key: str) -> list[T]:

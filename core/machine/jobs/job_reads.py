@@ -27,8 +27,6 @@ INDEXED_JOBS_MAX: Final = 4096
 class JobReads:
     """The queries of one state machine."""
 
-    __slots__ = ("_store", "_table")
-
     def __init__(self, store: Store, table: JobTable) -> None:
         self._store = store
         self._table = table
@@ -42,10 +40,9 @@ class JobReads:
             if value is not None and row.carried is None and not row.errors:
                 return row, value
         job = f"{queue}*{id_}".encode()
-        record = self._store.get(JOBS, job_rows.RECORD + job)
-        if record is None:
+        if (record := self._store.get(JOBS, job_rows.RECORD + job)) is None:
             row = table.old.row(queue, id_) if table.old.may_remain else None
-            return None if row is None else (row, table.old.value(queue, id_))
+            return row and (row, table.old.value(queue, id_))
         value = job_rows.inline_value(record)
         if value is None:
             value = self._store.get(JOBS, job_rows.VALUE + job) or b""
@@ -106,7 +103,8 @@ class JobReads:
 
     def _candidates(self, queue: str, status: str) -> Iterator[str]:
         """Iterate over the IDs in the indexes that can have jobs with this status."""
-        place, index = f"{queue}*".encode(), self._table.index
+        place = f"{queue}*".encode()
+        index = self._table.index
         if status != "done":
             prefix = (job_rows.FAILED if status == "failed" else job_rows.READY) + place
             # A ready job's ID follows its stage, key digest, priority and time.
@@ -184,12 +182,12 @@ class JobReads:
         it should take as `OVERDUE` if the mark is still the same after that many seconds.
         """
         state = self._table.queue(queue).stages.get(stage)
-        return (None, 0) if state is None else state.turn_of(waiter)
+        return state.turn_of(waiter) if state else (None, 0)
 
     def waiters(self, queue: str, stage: int) -> Mapping[int, Waiter]:
         """Return a stage's waiting list. The mapping changes as entries are applied."""
         state = self._table.queue(queue).stages.get(stage)
-        return {} if state is None else state.waiters
+        return state.waiters if state else {}
 
     def takes(self) -> Mapping[tuple[str, str], JobRow]:
         """Return the running jobs by queue and ID. The mapping changes as entries are applied."""

@@ -37,9 +37,7 @@ _ERRORS: Final = (ValueError, TypeError, LookupError, struct.error)
 class LegacyJobs:
     """The old rows. `saved` is what `saved()` returned."""
 
-    __slots__ = ("_emptied", "_fx", "_kv", "_start", "is_frozen")
-
-    def __init__(self, fx: WriteBatch, kv: KvSpace, saved: Sequence[Any] = (False, 0, "")) -> None:
+    def __init__(self, fx: WriteBatch, kv: KvSpace, saved: Sequence[Any]) -> None:
         self._fx = fx
         self._kv = kv
         self.is_frozen: bool = saved[0]
@@ -62,7 +60,8 @@ class LegacyJobs:
 
     def rewind(self) -> None:
         """Make `drain` start again."""
-        self._emptied, self._start = 0, ""
+        self._emptied = 0
+        self._start = ""
 
     def freeze(self) -> None:
         if not self.remain():
@@ -71,11 +70,11 @@ class LegacyJobs:
 
     def row(self, queue: str, id_: str) -> JobRow | None:
         record = self._kv.record(JOBS, f"{queue}*{id_}")
-        return None if record is None else _read_row(record.value, record.mod_revision)
+        return record and _read_row(record.value, record.mod_revision)
 
     def value(self, queue: str, id_: str) -> bytes:
         record = self._kv.record(VALUES, f"{queue}*{id_}")
-        return codec.dumps(None) if record is None else record.value
+        return record.value if record else codec.dumps(None)
 
     def rows(self, queue: str, after: str, limit: int) -> list[tuple[str, JobRow]]:
         prefix = f"{queue}*"
@@ -100,7 +99,7 @@ class LegacyJobs:
         """Return a queue's depth, its failed jobs, and its totals of puts and failures."""
         names = ("put", "left", "failure", "aside", "back")
         rows = (self._kv.record(COUNTS, f"{queue}*{name}") for name in names)
-        put, left, failures, aside, back = (0 if row is None else row.version for row in rows)
+        put, left, failures, aside, back = (row.version if row else 0 for row in rows)
         return [put - left - aside + back, aside - back, put, failures]
 
     def remove_job(self, queue: str, id_: str) -> None:
@@ -121,7 +120,8 @@ class LegacyJobs:
                 self._kv.discard(ns, record.key)
                 self._start = record.key
             if not page:
-                self._emptied, self._start = self._emptied + 1, ""
+                self._emptied = self._emptied + 1
+                self._start = ""
 
 
 def _owner(ns: str, key: str) -> tuple[str, str]:
@@ -131,7 +131,8 @@ def _owner(ns: str, key: str) -> tuple[str, str]:
             job_commands.check_queue(key)
             return key, ""
         if ns in (TAKEN, READY, LATER, JOBS):
-            queue, id_ = parts[1 if ns == LATER else 0], parts[-1]
+            queue = parts[1 if ns == LATER else 0]
+            id_ = parts[-1]
             job_commands.check_queue(queue)
             job_commands.check_id(id_)
             return queue, id_

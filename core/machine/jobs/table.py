@@ -31,6 +31,7 @@ from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS, JOB_TAKERS_BARRED_MAX, SCAN_PAGE_RECORDS
 from quorate.core.machine.store import JOBS, Store, prefix_stop
 from quorate.core.machine.write_batch import WriteBatch
+from quorate.core.structures.dicts import drop_oldest
 from quorate.core.values import codec
 
 CACHED_STATES_MAX: Final = 16_384
@@ -125,7 +126,8 @@ class JobTable:
         self._trim()
 
     def _index_finished(self) -> None:
-        revision, serial = self._fx.revision.to_bytes(8), 0
+        revision = self._fx.revision.to_bytes(8)
+        serial = 0
         for (name, due_ms), ids in self._finished.items():
             for at in range(0, len(ids), FINISHED_JOBS_MAX):
                 serial += 1
@@ -165,8 +167,7 @@ class JobTable:
 
     def bar(self, taker: int) -> None:
         self.barred[taker] = None
-        if len(self.barred) > JOB_TAKERS_BARRED_MAX:
-            del self.barred[next(iter(self.barred))]
+        drop_oldest(self.barred, JOB_TAKERS_BARRED_MAX)
 
     def save(self) -> None:
         """Write what is only in memory. Call this between commands."""
@@ -189,10 +190,12 @@ class JobTable:
         return self._queues.get(name) or self._load(name, is_opened=False)
 
     def _load(self, name: str, *, is_opened: bool) -> Queue:
-        prefix, old = f"{name}*".encode(), self.old
+        prefix = f"{name}*".encode()
+        old = self.old
         data = self._store.get(JOBS, job_rows.QUEUE + prefix)
         if data is None and old.may_remain:
-            saved, rules = [*old.counters(name), *_NEW_QUEUE[4:]], old.rules(name)
+            saved = [*old.counters(name), *_NEW_QUEUE[4:]]
+            rules = old.rules(name)
             queue = Queue(self._store, self.index, name, rules or QueueRules(), saved)
             if not is_opened:  # the old rows can change, so this must not be cached
                 return queue

@@ -17,8 +17,6 @@ from quorate.core.values import codec
 class DueJobs:
     """The leader's commands. `tick_ms` returns the cluster time of the last tick."""
 
-    __slots__ = ("_fx", "_table", "_tick_ms")
-
     def __init__(self, fx: WriteBatch, table: JobTable, tick_ms: Callable[[], int]) -> None:
         self._fx = fx
         self._table = table
@@ -29,8 +27,11 @@ class DueJobs:
 
     def sweep(self, command: list[Any]) -> Result:
         """[revision]"""
-        now_ms, table = command[2], self._table
-        revision, due, count = table.begin(), table.due, 0
+        now_ms = command[2]
+        table = self._table
+        revision = table.begin()
+        due = table.due
+        count = 0
         if table.old.may_remain:
             self.migrate(now_ms)
         while due.count and count < limits.JOBS_SWEPT_MAX:
@@ -58,7 +59,7 @@ class DueJobs:
         for id_ in ids:
             job = table.find(queue, id_)
             # After a purge, the ID may belong to another job.
-            if job is not None and job[0].status == "done" and job[0].due_ms <= now_ms:
+            if job and job[0].status == "done" and job[0].due_ms <= now_ms:
                 table.write(queue, id_, job, None)
                 queue.used_ms = max(queue.used_ms, now_ms)
         if not queue.rows and not queue.used_ms:  # it was deleted, and must not come back
@@ -89,8 +90,10 @@ class DueJobs:
 
     def migrate(self, now_ms: int) -> None:
         """Move one batch of the old rows, as part of a command."""
-        table, parts = self._table, self._fx.parts
-        size_bytes, seen = 0, len(parts)
+        table = self._table
+        parts = self._fx.parts
+        size_bytes = 0
+        seen = len(parts)
         for count, (name, id_) in enumerate(table.old.drain()):
             size_bytes, seen = size_bytes + sum(map(len, parts[seen:])), len(parts)
             if count >= limits.JOBS_MOVED_MAX or size_bytes >= limits.JOBS_MOVED_BYTES_MAX:
@@ -104,7 +107,8 @@ class DueJobs:
         """Count the attempts, and mark the other jobs of the same processes. [revision]"""
         _, _, now_ms, takes = command
         table = self._table
-        revision, running = table.begin(), table.running
+        revision = table.begin()
+        running = table.running
         # A job with another revision was renewed after the leader proposed its expiry.
         expired = {
             (name, id_): None
