@@ -23,7 +23,6 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.rpc import Reply, answer
-from quorate.core.group.task_set import TaskSet
 from quorate.core.system.tasks import resolve
 from quorate.core.values import codec
 from quorate.hosts.agents.directory import host_overrides
@@ -73,10 +72,8 @@ class AgentRpc(TaskOwner):
     """Reloads the host records and notifies their listeners."""
 
     def __post_init__(self) -> None:
+        super().__init__(self.context.group, "agent request")
         self._host_id = self.context.host_id
-        self._group = self.context.group
-        self._now = self.context.group.clock.monotonic
-        self._tasks = TaskSet(self.context.group.own_loop, "agent request")
         self._awaited = {self.context.host_id}
         """Hosts whose first connection was waited for. If one is not connected now, it is down."""
         requests = self._group.requests
@@ -271,9 +268,6 @@ class AgentRpc(TaskOwner):
     async def _request_announcement(self, host: str, until: float) -> None:
         with suppress(QuorateError):  # the classes of an unreachable host are of no use
             await self._ask(host, SETTINGS, [{}, self._left_ms(until)], until)
-
-    def _left_s(self, until: float) -> float:
-        return max(0.0, until - self._now())
 
     def _left_ms(self, until: float) -> int:
         return max(1, int((until - self._now()) * 1000 * ASK_SHARE_RATIO))

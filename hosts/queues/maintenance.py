@@ -55,12 +55,11 @@ class Maintenance(LeaderTask):
         return self._attempt("the maintenance of the queues", self._make(expired))
 
     async def _make(self, expired: list[Running]) -> None:
-        now = self._group.clock.monotonic
         while self._group.leads:
             if expired:
                 await self._expire(expired)
-            until = now() + ROUND_S
-            while now() < until:
+            until = self._now() + ROUND_S
+            while self._now() < until:
                 if not self._writes.is_due():
                     return
                 await self._writes.sweep(CALL_S)
@@ -69,12 +68,12 @@ class Maintenance(LeaderTask):
     async def _expire(self, takes: list[Running]) -> None:
         """End the takes, unless they are extended once this leader has shown that it can commit."""
         group = self._group
-        term, began = group.term, group.clock.monotonic()
+        term, began = group.term, self._now()
         # Even a cluster that seems fast needs this: the disks may have just become slow, and a
         # missing extension may be the only sign of it so far.
         await self._writes.expire(PROBE_TIMEOUT_S, [])
         # What delayed this empty command also delayed the workers, which retry within `CALL_S`.
-        await asyncio.sleep(min(group.clock.monotonic() - began, CALL_S))
+        await asyncio.sleep(min(self._now() - began, CALL_S))
         if group.term == term:
             await self._writes.expire(CALL_S, takes)
 

@@ -159,7 +159,6 @@ class JobOutbox(LeaderTask):
         self._due: dict[str, None] = {}
         """The queues for which turns of this host have just committed jobs."""
         self._sending: asyncio.Task[None] | None = None
-        self._is_stopped = False
 
     def unset(self, queue: str, given: dict[str, Any]) -> dict[str, Any]:
         """Return the given options that the queue lacks, because it was deleted."""
@@ -243,7 +242,7 @@ class JobOutbox(LeaderTask):
 
     def _send_soon(self, queue: str) -> None:
         self._due[queue] = None
-        if not self._is_stopped and (self._sending is None or self._sending.done()):
+        if not self._stopped and (self._sending is None or self._sending.done()):
             self._sending = start_task(
                 self._context.loop,
                 self._send_due(),
@@ -298,7 +297,6 @@ class JobOutbox(LeaderTask):
 
     def stop(self) -> None:
         super().stop()
-        self._is_stopped = True
         if self._sending is not None:
             self._sending.cancel()
 

@@ -38,7 +38,6 @@ class Admissions(LeaderTask):
         self._term = 0
         self._review_from: str | None = None
         """The ID at which the review of all places continues; None if it is complete."""
-        self._stopped = False
 
     def on_applied(self) -> None:
         """Note the runs with a key that the applied entry has changed."""
@@ -100,7 +99,3 @@ class Admissions(LeaderTask):
     async def _apply(self, command: Command) -> bool:
         _, _, answer = await self._group.propose(command, COMMAND_BYTES, CALL_S)
         return bool(results.raise_for(answer, "start runs that wait for a key")[1])
-
-    def stop(self) -> None:
-        self._stopped = True
-        super().stop()

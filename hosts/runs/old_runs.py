@@ -54,7 +54,7 @@ class IndexingRunCollector(RunCollector):
 
     async def _round(self) -> None:
         for _ in range(INDEX_PAGES_MAX):
-            if self._group.clock.monotonic() < self._index_at or not await self._index_page():
+            if self._now() < self._index_at or not await self._index_page():
                 break
             await asyncio.sleep(0)
         await super()._round()
@@ -71,5 +71,5 @@ class IndexingRunCollector(RunCollector):
             return False
         self._runs_from = following or ""
         if following is None:
-            self._index_at = self._group.clock.monotonic() + INDEX_AGAIN_S
+            self._index_at = self._now() + INDEX_AGAIN_S
         return True

@@ -303,7 +303,7 @@ class OrphanedRuns(RunCleanup):
         self._gone.clear()
 
     async def _round(self) -> None:
-        machine, now = self._group.machine, self._group.clock.monotonic()
+        machine, now = self._group.machine, self._now()
         self._revisions.append((now, machine.revision))
         while len(self._revisions) > 1 and now - self._revisions[1][0] > NOBODY_S:
             self._revisions.popleft()
@@ -328,7 +328,7 @@ class OrphanedRuns(RunCleanup):
         for count, name in enumerate(names, 1):
             is_gone = machine.agent(name) is None
             if is_gone and machine.kv_range(prefix=f"{name}*", ns=OPEN_RUNS, limit=1):
-                self._gone.setdefault(name, self._group.clock.monotonic())
+                self._gone.setdefault(name, self._now())
             if count % SLICE_ROWS == 0:
                 await asyncio.sleep(0)
 

@@ -138,7 +138,7 @@ class Schedules(LeaderTask):
         self._review_from: str | None = None
         """The name at which the review of all schedules continues; None if it is complete."""
 
-    def _now(self) -> times.Now:
+    def _read_clocks(self) -> times.Now:
         now_ms = self._group.time.now_ms()
         return times.Now(now_ms, self._group.time.to_wall_ms(now_ms))
 
@@ -157,7 +157,7 @@ class Schedules(LeaderTask):
 
     def planned(self, row: ScheduleRow) -> ScheduleRow:
         """Return the row with its first time. Raises `UsageError`."""
-        row = times.first(row, self._now())
+        row = times.first(row, self._read_clocks())
         if isinstance(row.every, str):
             if self._group.machine.command_version < SAFE_DEFAULTS_VERSION:  # any host may lead
                 return row._replace(every=cron.basic_form(row.every))
@@ -175,13 +175,12 @@ class Schedules(LeaderTask):
             same = (old.every, old.tz) == (wanted.every, wanted.tz) and old.due_ms != FOREVER_MS
             return times.with_history_of(old, times.with_times_of(old, wanted) if same else wanted)
 
-        await self._update(name, change, self._group.clock.monotonic() + left_s)
+        await self._update(name, change, self._now() + left_s)
 
     async def set_paused(self, name: str, left_s: float, *, is_paused: bool) -> None:
         """Pause or resume a schedule. Raises `NotFound`, `Unavailable`."""
-        group = self._group
-        until = group.clock.monotonic() + left_s
-        await group.read_point("linearizable", left_s)
+        until = self._now() + left_s
+        await self._group.read_point("linearizable", left_s)
 
         def change(old: ScheduleRow | None) -> ScheduleRow:
             if old is None:
@@ -194,9 +193,8 @@ class Schedules(LeaderTask):
         self, name: str, change: Callable[[ScheduleRow | None], ScheduleRow | None], until: float
     ) -> None:
         """Replace a schedule by `change` of it. Repeat that if it was changed meanwhile."""
-        group = self._group
-        while (left_s := until - group.clock.monotonic()) > 0:
-            record = group.machine.kv_get(name, SCHEDULES)
+        while (left_s := until - self._now()) > 0:
+            record = self._group.machine.kv_get(name, SCHEDULES)
             row = change(None if record is None else read_schedule(record))
             if await self._replace(name, record, row, None, left_s):
                 return
@@ -246,7 +244,7 @@ class Schedules(LeaderTask):
     def _round(self) -> Coroutine[Any, Any, None] | None:
         if self._group.is_paused:
             return None
-        now = self._now()
+        now = self._read_clocks()
         stop = _due_key(now.cluster_ms + 1, "")
         due = self._group.machine.kv_range(stop=stop, ns=DUE, limit=STARTS_AT_ONCE)
         names = [record.key.partition("*")[2] for record in due]
@@ -276,7 +274,7 @@ class Schedules(LeaderTask):
 
     async def _start(self, name: str) -> bool:
         """Correct its time, and start a run if it is due. False: the row changed meanwhile."""
-        machine, now = self._group.machine, self._now()
+        machine, now = self._group.machine, self._read_clocks()
         record = machine.kv_get(name, SCHEDULES)
         if record is None:
             return True

@@ -42,9 +42,9 @@ def probes(checker: OrderChecker) -> tuple[Change, ...]:
         return earlier
 
     async def confirm_watched(router: MessageRouter, target: str, **options: bool) -> None:
-        until = router._clock() + FLUSH_TIMEOUT_S
+        until = router._now() + FLUSH_TIMEOUT_S
         await confirm(router, target, **options)
-        if router._clock() >= until or not router._can_route(target):
+        if router._now() >= until or not router._can_route(target):
             checker.excuse(target, UNSTORED)
 
     return (

@@ -405,7 +405,7 @@ class _Collector(LeaderTask):
         self._from, self._next_at = "", 0.0
 
     def _round(self) -> Coroutine[Any, Any, None] | None:
-        now = self._group.clock.monotonic()
+        now = self._now()
         if now < self._next_at:
             return None
         page = self._group.machine.kv_range(start=self._from, ns=CRASHES, limit=PAGE_ROWS)

@@ -26,7 +26,6 @@ from quorate.core.coordination.freeze_detector import FreezeDetector
 from quorate.core.coordination.lease_validity import ATTEMPTS_PER_PERIOD_MAX, RETRY_MIN_S, margin_s
 from quorate.core.errors import LeaseExpired, QuorateError, Refused
 from quorate.core.group.signals import Signal
-from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
 from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import NO_TIMER
@@ -62,8 +61,8 @@ class HostLease(TaskOwner):
     """Holds this host's lease, and publishes its labels, capacity, classes and draining flag."""
 
     def __init__(self, context: AgentContext, classes: Classes) -> None:
+        super().__init__(context.group, "agents' lease")
         self._context = context
-        self._group = context.group
         self._ttl_s = context.settings.lease_s
         self._classes = classes
         self.is_leaving = False
@@ -77,7 +76,7 @@ class HostLease(TaskOwner):
         self._confirmed_at = float("-inf")
         self._candidate = 0
         """The lease with which the host is joining. It is renewed, but no agent relies on it."""
-        self._freezes = FreezeDetector(context.group.clock.monotonic, self._ttl_s)
+        self._freezes = FreezeDetector(self._now, self._ttl_s)
         self._late_since = self._doubtful_since = float("inf")
         self.last_eviction = (float("-inf"), "")
         """When this host last lost its agents along with a lease, and why."""
@@ -89,20 +88,18 @@ class HostLease(TaskOwner):
         self._timer = NO_TIMER
         self._listeners: list[Listener] = []
         self._changed = Signal(context.loop.create_future)
-        self._tasks = TaskSet(context.group.own_loop, "agents' lease")
         self._joining = False
         self.released = asyncio.Event()
         """Clear while activations of a lost lease remain, which a new lease would let act."""
         self.released.set()
         self._published: HostRow | None = None
-        self._clock = context.group.clock.monotonic
         self._counts = dict.fromkeys(("joined", "doubtful", "lost", "keepalives"), 0)
 
     # --- queries ----------------------------------------------------------------------------------
 
     def valid(self) -> bool:
         """Whether this host may act for its agents now."""
-        if self._clock() < self._valid_until:
+        if self._now() < self._valid_until:
             return True
         if self.state == "held":
             self._become_doubtful()
@@ -125,7 +122,7 @@ class HostLease(TaskOwner):
         Returns False at `until` (monotonic), if the host has stopped, or if `alive()` is false.
         """
         while not self.valid():
-            left_s = until - self._clock()
+            left_s = until - self._now()
             if left_s <= 0 or self._stopped or not alive():
                 return False
             await self._changed.wait(timeout_s=left_s)
@@ -134,7 +131,7 @@ class HostLease(TaskOwner):
     @property
     def remaining_s(self) -> float:
         """How long the host may act without another confirmation from the leader."""
-        return max(0.0, self._valid_until - self._clock())
+        return self._left_s(self._valid_until)
 
     def when_changed(self, listener: Listener) -> None:
         self._listeners.append(listener)
@@ -175,7 +172,7 @@ class HostLease(TaskOwner):
             command = commands.lease_revoke(former.lease)
             await group.propose(command, 16, CALL_TIMEOUT_S)
         lease = group.new_id()
-        self._confirmed_at = self._clock()
+        self._confirmed_at = self._now()
         # On slow disks, these two commands take longer than the lease lasts.
         self._candidate = lease
         self._plan()
@@ -184,9 +181,9 @@ class HostLease(TaskOwner):
                 commands.lease_grant(int(self._ttl_s * 1000), lease), 32, JOIN_TIMEOUT_S
             )
             results.raise_for(answer, "lease of the host's agents")
-            if self._clock() >= self._expiry() and group.leader:
-                await self._keep_alive(group.leader, lease, self._clock())
-            if self._clock() >= self._expiry() or group.stalled:
+            if self._now() >= self._expiry() and group.leader:
+                await self._keep_alive(group.leader, lease, self._now())
+            if self._now() >= self._expiry() or group.stalled:
                 raise LeaseExpired("this host is too slow to renew a lease in time")
             self.lease = lease
             await self._tell(JOIN_TIMEOUT_S)
@@ -232,7 +229,7 @@ class HostLease(TaskOwner):
         values.
         """
         if self._joining:
-            await self.wait_valid(self._clock() + self._group.seconds(timeout))
+            await self.wait_valid(self._now() + self._group.seconds(timeout))
         if self.lease and self._row() != self._published:
             await self._tell(self._group.seconds(timeout))
 
@@ -274,7 +271,7 @@ class HostLease(TaskOwner):
         attempts = 1 if self._candidate else ATTEMPTS_PER_PERIOD_MAX
         retry_s = max(RETRY_MIN_S, self._ttl_s / 3 / attempts)
         due = max(self._confirmed_at + self._ttl_s / 3, self._tried_at + retry_s)
-        now = self._clock()
+        now = self._now()
         if self.state == "held":
             due = min(due, self._valid_until)
         due = max(due, now + 0.001)
@@ -285,7 +282,7 @@ class HostLease(TaskOwner):
         self._timer = NO_TIMER
         if self._lease_to_renew and not self._stopped:
             self.valid()
-            now = self._clock()
+            now = self._now()
             if self._confirmed_at + self._ttl_s / 3 <= now:
                 self._ask(now)
         self._plan()
@@ -323,7 +320,7 @@ class HostLease(TaskOwner):
         """
         self._confirmed_at = max(self._confirmed_at, sent_at)
         self._valid_until = self._expiry()
-        now = self._clock()
+        now = self._now()
         if now < self._valid_until:
             if now - sent_at < self._ttl_s / 2:  # one that is barely in time is no recovery
                 self._late_since = float("inf")
@@ -364,7 +361,7 @@ class HostLease(TaskOwner):
         if self.lease and not self._stopped:
             self._tried_at = float("-inf")
             if self._group.leader is not None and self.state == "doubtful":
-                self._ask(self._clock())
+                self._ask(self._now())
             self._plan()
 
     def discount_stall(self, stall_s: float) -> None:
@@ -383,7 +380,7 @@ class HostLease(TaskOwner):
             if not self._freezes.froze_since(self._confirmed_at):
                 self.on_survived(self.lease)
             if self._classes.all():
-                self.last_eviction = (self._clock(), self._why_lost())
+                self.last_eviction = (self._now(), self._why_lost())
             self.lease = 0
             self._valid_until = float("-inf")
             self._confirmed_at = float("-inf")
@@ -409,7 +406,7 @@ class HostLease(TaskOwner):
 
     def _become_doubtful(self) -> None:
         self._counts["doubtful"] += 1
-        self._doubtful_since = self._clock()
+        self._doubtful_since = self._now()
         self._become("doubtful")
 
     def _become(self, state: str) -> None:
@@ -433,10 +430,9 @@ class HostLease(TaskOwner):
 
     def stop(self) -> None:
         """Stop renewing the lease. Safe to call twice."""
-        self._stopped = True
+        super().stop()
         self._valid_until = float("-inf")
         self._timer.cancel()
-        self._tasks.cancel()
 
     def statistics(self) -> dict[str, object]:
         return {

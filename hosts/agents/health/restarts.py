@@ -29,7 +29,6 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.agent_commands import Bindings
-from quorate.core.group.task_set import TaskSet
 from quorate.core.structures.dicts import drop_oldest, totals
 from quorate.hosts.agents.model import failed_starts
 from quorate.hosts.agents.model.failed_agents import end_pause, last_pause, next_pause
@@ -112,8 +111,7 @@ class Restarts(TaskOwner):
     on_left: Callable[[str, int, int], None]
 
     def __post_init__(self) -> None:
-        self._group = self.context.group
-        self._now = self.context.group.clock.monotonic
+        super().__init__(self.context.group, "restart")
         self._times: dict[Incarnation, list[float]] = {}
         self._transient_failures: dict[Incarnation, int] = {}
         self._waiting: dict[str, tuple[int, str]] = {}
@@ -121,7 +119,6 @@ class Restarts(TaskOwner):
         self._repairs: dict[Incarnation, Work] = {}
         self.reasons: dict[Incarnation, tuple[float, str]] = {}
         """The Unix time and the reason of each agent's last failure on this host."""
-        self._tasks = TaskSet(self.context.group.own_loop, "restart")
         self._counts = dict.fromkeys(("restarts", "given_up"), 0)
         self.last: deque[tuple[float, str, str]] = deque(maxlen=RESTARTS_KEPT)
         """(Unix time, agent, reason)"""

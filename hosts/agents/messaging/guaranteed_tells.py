@@ -29,7 +29,6 @@ from quorate.core.errors import (
 )
 from quorate.core.group.fingerprints import CALLER
 from quorate.core.group.namespaces import RECEIPTS
-from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
 from quorate.core.machine.large_values import references_in, size_of
 from quorate.core.machine.write_batch import AGENT_MESSAGES
@@ -165,8 +164,8 @@ class GuaranteedSender(TaskOwner):
     def __init__(
         self, context: AgentContext, parts: AgentParts, ask: Ask, router: MessageRouter
     ) -> None:
+        super().__init__(context.group, "guaranteed delivery")
         self._context = context
-        self._group = context.group
         self._directory = parts.directory
         self._classes = parts.classes
         self._ask = ask
@@ -177,7 +176,6 @@ class GuaranteedSender(TaskOwner):
         """Stands for the sender in the keys of tells that no agent sends."""
         self._room: dict[str, tuple[int, float]] = {}
         """Stored queue -> (the bytes that it can still take, the earliest time of its next scan)"""
-        self._tasks = TaskSet(context.group.own_loop, "guaranteed delivery")
         self._queues = TellQueues(
             self._group, self._attempt, self._on_ended, self._tasks.spawn, router.last_id
         )
@@ -313,12 +311,12 @@ class GuaranteedSender(TaskOwner):
 
     async def release_before_stop(self, target: str, until: float) -> None:
         """Give an agent the running turn's tells, which would otherwise start it again."""
-        turn, now = current_turn.get(), self._group.clock.monotonic
+        turn = current_turn.get()
         if turn and self.joins_commit(target) and (commit := self.release_tells(turn, target)):
             keys = [tell.key for tell in commit.buffer.outgoing if target_of(tell.key) == target]
             await commit.ended.wait()
-            until = min(now() + BEFORE_STOP_S, (now() + until) / 2)
-            while self._is_pending(keys[-1]) and now() < until:  # noqa: ASYNC110 - no event
+            until = min(self._now() + BEFORE_STOP_S, (self._now() + until) / 2)
+            while self._is_pending(keys[-1]) and self._now() < until:  # noqa: ASYNC110 - no event
                 await asyncio.sleep(BEFORE_STOP_S / 50)
 
     def _next_key(self, target: str, life: int, epoch: int, body: bytes, options: Named) -> str:
@@ -398,7 +396,7 @@ class GuaranteedSender(TaskOwner):
         """Take room in a stored queue, or return False. It is scanned only when it may be full."""
         room_bytes, recount_at = self._room.pop(line, (UNCHECKED_BYTES, 0.0))
         drop_oldest(self._room, LINES_KNOWN_MAX - 1)
-        if room_bytes <= 0 and (now := self._group.clock.monotonic()) >= recount_at:
+        if room_bytes <= 0 and (now := self._now()) >= recount_at:
             room_bytes, recount_at = LINE_BYTES_MAX, now
             for row in self._group.machine.kv_rows(line, AGENT_MESSAGES, step=PAGE_ROWS):
                 room_bytes -= len(row.value) + MESSAGE_BYTES

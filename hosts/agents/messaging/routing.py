@@ -31,7 +31,6 @@ from quorate.core.errors import (
     Timeout,
     Unavailable,
 )
-from quorate.core.group.task_set import TaskSet
 from quorate.core.overload_errors import MailboxTimeout, OverloadTimeout
 from quorate.core.structures.dicts import drop_oldest, totals
 from quorate.hosts.agents.activation.mailbox import deadline_of
@@ -81,9 +80,8 @@ class MessageRouter(TaskOwner):
         stand_in: Callable[[AgentRecord], str | None],
     ) -> None:
         """`stand_in(record)` returns the host that answers for an agent without a majority."""
+        super().__init__(context.group, "find an agent")
         self._context = context
-        self._group = context.group
-        self._clock = context.group.clock.monotonic
         self._directory = parts.directory
         self._bindings = parts.bindings
         self._may_act = parts.lease.valid
@@ -108,7 +106,6 @@ class MessageRouter(TaskOwner):
         """Name -> the message number up to which returned messages are not resent."""
         self._closing: dict[str, int] = {}
         """Host that is about to close its links -> the highest epoch that it may have had."""
-        self._tasks = TaskSet(context.group.own_loop, "find an agent")
         self._counts = dict.fromkeys(("local", "remote", "held", "flushes"), 0)
 
     def dispatch(self, target: str, message: Message) -> None:
@@ -148,7 +145,7 @@ class MessageRouter(TaskOwner):
             if isinstance(message, StreamAsk):
                 message.peer, self.pending[message.id] = host, message
                 sender = message.sender or self._program
-                self._envelopes.to_self(wire.of_message(message, sender, target, 0, self._clock()))
+                self._envelopes.to_self(wire.of_message(message, sender, target, 0, self._now()))
                 return
             try:
                 activation = self._activation_for(target, 0)
@@ -170,7 +167,7 @@ class MessageRouter(TaskOwner):
         """Add a message to the batch for the route's host."""
         try:
             sender = message.sender or self._program
-            parts = wire.of_message(message, sender, target, epoch, self._clock())
+            parts = wire.of_message(message, sender, target, epoch, self._now())
             if self._envelopes.congested:
                 self._admit(route, message, parts)
         except QuorateError as error:
@@ -179,7 +176,7 @@ class MessageRouter(TaskOwner):
             else:
                 self.end_badly(target, message, error)
             return
-        route.used_at = self._clock()
+        route.used_at = self._now()
         if sender.name:
             route.last_agent_id = message.id
         if message.kind == "ask":
@@ -199,7 +196,7 @@ class MessageRouter(TaskOwner):
         if link is None or deadline == math.inf:
             return
         if refusal := link.admit(
-            message.method, len(parts[wire.BODY_INDEX]), deadline, self._clock()
+            message.method, len(parts[wire.BODY_INDEX]), deadline, self._now()
         ):
             raise refusal
         # The agent's host counts from the arrival, and must not start a call that was given up.
@@ -213,7 +210,7 @@ class MessageRouter(TaskOwner):
             self.holds[target].full_link = host
             self.holds[target].is_mailbox_full = False
             if message.kind == "tell":  # it has a route, and waits only for room
-                message.deadline = self._clock() + TELL_KEPT_S
+                message.deadline = self._now() + TELL_KEPT_S
 
     def full_link_error(self, target: str, message: Message) -> Overloaded | None:
         """Return the error for an expired message if it was waiting for room."""
@@ -229,7 +226,7 @@ class MessageRouter(TaskOwner):
 
     def keep_waiting(self, message: Message) -> bool:
         """Extend the deadline of a background ask that waits for room, or return False."""
-        left_s = message.until - self._clock()
+        left_s = message.until - self._now()
         if left_s <= 0 or message.ended or message.id in self.pending:
             return False
         assert isinstance(message, OutgoingMessage)
@@ -350,7 +347,7 @@ class MessageRouter(TaskOwner):
 
     def _until(self, target: str, hold: HeldMessages) -> float:
         """Fail expired messages, and return the latest remaining deadline, or 0."""
-        now = self._clock()
+        now = self._now()
         last = background_until = 0.0
         for message in hold.messages():
             background_until = max(background_until, message.until)
@@ -381,7 +378,7 @@ class MessageRouter(TaskOwner):
         times = max((message.times_back for message in hold.returned), default=0)
         if times > 1:
             wait_s = backoff_s(times - 1, AGAIN_S, AGAIN_MAX_S)
-            await self._directory.wait(target, min(until, self._clock() + wait_s))
+            await self._directory.wait(target, min(until, self._now() + wait_s))
 
     async def _place(self, target: str, hold: HeldMessages, until: float) -> tuple[str, int]:
         """Return the agent's reachable (host, epoch), or ("", 0) if the lookup must be repeated.
@@ -394,7 +391,7 @@ class MessageRouter(TaskOwner):
         if record is None:
             if await start_missing_agent(hold.messages(), until):
                 return "", 0
-            left_s = min(max(0.0, until - self._clock()), self._group.timeout_s)
+            left_s = min(self._left_s(until), self._group.timeout_s)
             await self._group.read_point("linearizable", left_s)
             record = directory.lookup(target)
             if record is None:
@@ -405,7 +402,7 @@ class MessageRouter(TaskOwner):
         is_failed = record.status == "failed"
         if is_failed or (not record.lease and last_pause(self._group, record)):
             # Half of the time is left, so that the caller gets `StartFailed` and not a timeout.
-            now = self._clock()
+            now = self._now()
             wait_s = min(TRIAL_WAIT_S, max(AGAIN_S, (until - now) / 2))
             if is_failed:
                 check_pause_over(self._group, record)
@@ -428,7 +425,7 @@ class MessageRouter(TaskOwner):
                 raise Partitioned(
                     f"agent {target!r}: this host cannot reach a majority or the agent's host"
                 )
-            await directory.wait(target, min(until, self._clock() + CHECK_AGAIN_S))
+            await directory.wait(target, min(until, self._now() + CHECK_AGAIN_S))
             return "", 0
         return host, record.epoch
 
@@ -487,8 +484,8 @@ class MessageRouter(TaskOwner):
         """
         if has_moved and target in self.routes:
             self.routes[target].confirmed_id = 0
-        until = self._clock() + FLUSH_TIMEOUT_S
-        while (left_s := until - self._clock()) > 0 and self._can_route(target):
+        until = self._now() + FLUSH_TIMEOUT_S
+        while (left_s := until - self._now()) > 0 and self._can_route(target):
             route = self.routes.get(target)
             if (hold := self.holds.get(target)) is not None:
                 assert hold.finder is not None
@@ -517,8 +514,8 @@ class MessageRouter(TaskOwner):
         """Hold the messages for a stopping host, and wait for its answers to the earlier asks."""
         if self._context.is_up(peer):
             self._closing[peer] = epoch
-        until = self._clock() + 2 * FLUSH_TIMEOUT_S
-        while self._clock() < until and any(ask.peer == peer for ask in self.pending.values()):  # noqa: ASYNC110
+        until = self._now() + 2 * FLUSH_TIMEOUT_S
+        while self._now() < until and any(ask.peer == peer for ask in self.pending.values()):  # noqa: ASYNC110
             await asyncio.sleep(ANSWERS_POLL_S)
 
     def on_peer_down(self, peer: str) -> None:
@@ -538,7 +535,7 @@ class MessageRouter(TaskOwner):
 
     def sweep(self) -> None:
         """Forget routes that were not used for a while."""
-        before = self._clock() - ROUTE_KEPT_S
+        before = self._now() - ROUTE_KEPT_S
         old = [n for n, route in self.routes.items() if route.used_at < before and not route.asks]
         for number, name in enumerate(reversed(old)):
             # Tells may still be in the mailbox. If the agent then moves, only a flush along their

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import QuorateError, Timeout, Unavailable
 from quorate.core.group.rpc import Reply
-from quorate.core.group.task_set import TaskSet
 from quorate.hosts.agents.model.classes import CodeNeed
 from quorate.hosts.agents.model.message import MIN_VERSION, NO_CODE, STRANDED, Message
 from quorate.hosts.agents.model.task_owner import TaskOwner
@@ -54,9 +53,7 @@ class CodeSearch(TaskOwner):
     migration: MigrationSource
 
     def __post_init__(self) -> None:
-        self._group = self.context.group
-        self._now = self._group.clock.monotonic
-        self._tasks = TaskSet(self._group.own_loop, "find code")
+        super().__init__(self.context.group, "find code")
         self._watched: set[Activation] = set()
         self._moving: set[str] = set()
         self._offered: dict[str, CodeNeed] = {}

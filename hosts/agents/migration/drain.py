@@ -17,7 +17,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from quorate.core.errors import Fenced, QuorateError, Timeout
-from quorate.core.group.task_set import TaskSet
 from quorate.core.machine.records import AgentRecord
 from quorate.core.system.tasks import start_task
 from quorate.hosts.agents.model.departure import Phase
@@ -58,15 +57,13 @@ class Drain(TaskOwner):
     """The name and the life of each agent that has a finished stream, which moves with it."""
 
     def __post_init__(self) -> None:
-        self._group = self.context.group
-        self._now = self.context.group.clock.monotonic
+        super().__init__(self.context.group, "move")
         self.stranded: set[str] = set()
         """The agents for which the present drain has found no other host."""
         self.leaves_dormant = False
         """Whether the last drain has left agents to the leader."""
         self._needed: set[str] = set()
         """Those that were needed since, and are moving."""
-        self._tasks = TaskSet(self._group.own_loop, "move")
 
     def check(self, name: str) -> None:
         """Move an agent that was left to the leader, and raise `Fenced` for its activation."""

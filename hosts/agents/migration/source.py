@@ -35,9 +35,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.rpc import Reply, answer
-from quorate.core.group.task_set import TaskSet
 from quorate.core.structures.dicts import totals
-from quorate.core.system.tasks import retrieve_error
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.migration.quiesce import (
     STREAMS_SHARE,
@@ -89,11 +87,9 @@ class MigrationSource(TaskOwner):
     carry: Callable[[str, int, str, float], Awaitable[None]]
 
     def __post_init__(self) -> None:
-        self._group = self.context.group
-        self._now = self.context.group.clock.monotonic
+        super().__init__(self.context.group, "move")
         self._moving: dict[str, str] = {}
         """Name -> target host, for agents that are paused for a move."""
-        self._tasks = TaskSet(self._group.own_loop, "move")
         self.on_step: Callable[[str, str], None] = lambda name, step: None
         self._counts = dict.fromkeys(("moved", "stayed"), 0)
         self._group.requests.handle(MOVE, self._on_move)
@@ -133,7 +129,7 @@ class MigrationSource(TaskOwner):
             record = self.parts.directory.lookup(name)
             if not is_fresh and (life or record is None or record.host == to):  # it may be stale
                 is_fresh = True
-                await self._group.read_point("linearizable", max(0.0, until - self._now()))
+                await self._group.read_point("linearizable", self._left_s(until))
                 record = self.parts.directory.lookup(name)
             if record is None:
                 raise AgentNotFound(f"agent {name!r} does not exist")
@@ -167,17 +163,11 @@ class MigrationSource(TaskOwner):
         """Wait for a move until the caller's deadline. An unknown binding is still resolved
         later.
         """
-        task = self._spawn(work)
-        done, _ = await asyncio.wait([task], timeout=max(0.0, until - self._now()))
+        task = self._spawn_quietly(work)
+        done, _ = await asyncio.wait([task], timeout=self._left_s(until))
         if not done or task.cancelled():  # a stopping host must not cancel the caller
             raise OutcomeUnknown(f"agent {name!r}: the outcome of the move is not known yet")
         return task.result()
-
-    def _spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
-        task = self._tasks.spawn(work)
-        # Retrieve the error, because the caller may have stopped waiting.
-        task.add_done_callback(retrieve_error)
-        return task
 
     def _on_move(self, peer: str, args: list[Any], reply: Reply) -> None:
         name, to, strategy, left_ms, *options = args
@@ -195,7 +185,7 @@ class MigrationSource(TaskOwner):
             place = await self._from_here(record, str(to), strategy, until, interrupts=interrupts)
             return place and [place.host, place.epoch]
 
-        self._spawn(answer(work(), reply))
+        self._spawn_quietly(answer(work(), reply))
 
     # --- the source -------------------------------------------------------------------------------
 
@@ -234,7 +224,7 @@ class MigrationSource(TaskOwner):
         row = await self._find_host(record, to, until)
         activation = self.parts.activations.live.get(name)
         if activation is not None and activation.status is Status.STARTING:
-            await asyncio.wait([activation.brought_up], timeout=max(0.0, until - self._now()))
+            await asyncio.wait([activation.brought_up], timeout=self._left_s(until))
             activation = self.parts.activations.live.get(name)
             if activation is not None and activation.status is Status.STARTING:
                 raise Timeout(
@@ -372,7 +362,7 @@ class MigrationSource(TaskOwner):
         if activation is not None and self.parts.activations.live.get(name) is activation:
             activation.advance_move(NO_MOVE)
         self.inbox.answer_flushes(name)
-        self._spawn(self._tell_forget(to, name, record.life))
+        self._spawn_quietly(self._tell_forget(to, name, record.life))
 
     async def _tell_forget(self, to: str, name: str, life: int) -> None:
         with suppress(QuorateError):  # the target drops it when the agent is next bound elsewhere

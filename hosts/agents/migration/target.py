@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import NotCommitted, Refused
 from quorate.core.group.rpc import Reply, answer
-from quorate.core.group.task_set import TaskSet
 from quorate.core.values import codec
 from quorate.hosts.agents.messaging.route_flushes import FLUSH_TIMEOUT_S
 from quorate.hosts.agents.model.task_owner import TaskOwner
@@ -52,10 +51,10 @@ class MigrationTarget(TaskOwner):
     router: MessageRouter
 
     def __post_init__(self) -> None:
-        self._tasks = TaskSet(self.context.group.own_loop, "move")
+        super().__init__(self.context.group, "move")
         self.received = 0
         self._arriving: dict[str, _Arrival] = {}
-        requests = self.context.group.requests
+        requests = self._group.requests
         requests.handle(PREPARE, self._on_prepare)
         requests.handle(COVER, self._on_cover)
         requests.handle(FORGET, self._on_forget)
@@ -70,7 +69,7 @@ class MigrationTarget(TaskOwner):
 
     async def _cover(self, token: bytes) -> bool:
         if token:
-            until = self.context.group.clock.monotonic() + CALL_TIMEOUT_S
+            until = self._now() + CALL_TIMEOUT_S
             await self.parts.states.shared.cover(token, until)
         return True
 
@@ -91,7 +90,7 @@ class MigrationTarget(TaskOwner):
             self.parts.activations.prepare(name, life, int(epoch), value)
         self.received += 1
         arrival = self._arriving[name] = _Arrival()
-        self.context.group.scheduler.call_later(ARRIVING_S, partial(self._forget, name, arrival))
+        self._group.scheduler.call_later(ARRIVING_S, partial(self._forget, name, arrival))
         return True
 
     # --- the messages that follow the agent -------------------------------------------------------
@@ -113,7 +112,7 @@ class MigrationTarget(TaskOwner):
 
         A host that fails or does not answer in time is not waited for.
         """
-        ask = self.context.group.requests.ask
+        ask = self._group.requests.ask
         answers = (
             ask(host, CONFIRM, [name, epoch], 2 * FLUSH_TIMEOUT_S) for host in self.parts.hosts.rows
         )
@@ -126,10 +125,10 @@ class MigrationTarget(TaskOwner):
         0.4.0 confirms without holding its messages.
         """
         context = self.context
-        args = [ALL_AGENTS, context.group.machine.revision]
+        args = [ALL_AGENTS, self._group.machine.revision]
         timeout_s = max(DISMISS_MIN_S, min(2 * FLUSH_TIMEOUT_S, context.departure.left_s))
         peers = (host for host in context.members() if host != context.host_id)
-        ask = context.group.requests.ask
+        ask = self._group.requests.ask
         answers = (ask(host, CONFIRM, args, timeout_s) for host in peers if context.is_up(host))
         await asyncio.gather(*answers, return_exceptions=True)
 
@@ -141,9 +140,9 @@ class MigrationTarget(TaskOwner):
             self._answer(self._confirm(str(name), int(epoch)), reply)
 
     async def _confirm(self, name: str, epoch: int) -> None:
-        until = self.context.group.clock.monotonic() + FLUSH_TIMEOUT_S
+        until = self._now() + FLUSH_TIMEOUT_S
         # The former host forwards its mailbox only when it learns of the move.
-        while self.context.group.machine.revision < epoch:
+        while self._group.machine.revision < epoch:
             if not await self.parts.directory.wait(name, until):
                 return
         await self.router.confirm_arrival(name, has_moved=True)

@@ -10,21 +10,20 @@ from collections.abc import Awaitable, Coroutine
 from typing import Any
 
 from quorate.core.errors import QuorateError
-from quorate.core.group.task_set import TaskSet
 from quorate.core.telemetry.error_logging import FAILING_ITEMS_MAX
 from quorate.hosts.agents.model.context import AgentContext
+from quorate.hosts.agents.model.task_owner import TaskOwner
 
 
-class LeaderTask:
+class LeaderTask(TaskOwner):
     """One kind of leader work. Every host has an instance, which is idle unless the host leads."""
 
     namespaces: tuple[str, ...] = ()
     """If set, rounds stop once these namespaces are empty, after one final round."""
 
     def __init__(self, context: AgentContext, name: str) -> None:
+        super().__init__(context.group, name)
         self._context = context
-        self._group = context.group
-        self._rounds = TaskSet(context.group.own_loop, name)
         self._failing: set[str] = set()
         """What this task has reported as failed."""
         self._empty_at = -1
@@ -43,10 +42,10 @@ class LeaderTask:
             self._on_not_leading()
         elif self._group.time.is_stale:
             return  # every kind of work compares stored times with the present
-        elif not self._rounds and self._may_have_work():
+        elif not self._tasks and self._may_have_work():
             work = self._round()
             if work is not None:
-                self._rounds.spawn(work)
+                self._tasks.spawn(work)
 
     def _may_have_work(self) -> bool:
         machine, spaces = self._group.machine, self.namespaces
@@ -69,9 +68,3 @@ class LeaderTask:
         self._context.error_log.succeeded(what)
         self._failing.discard(what)
         return done
-
-    def stop(self) -> None:
-        self._rounds.cancel()
-
-    async def wait_stopped(self) -> None:
-        await self._rounds.wait()

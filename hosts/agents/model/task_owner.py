@@ -2,14 +2,33 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Coroutine
+from typing import Any
+
+from quorate.core.group.group import Group
 from quorate.core.group.task_set import TaskSet
+from quorate.core.system.tasks import retrieve_error
 
 
 class TaskOwner:
-    """Cancels its tasks when the host stops. A subclass creates `_tasks`."""
+    """Cancels its tasks, which are called `name`, when the host stops."""
 
-    _tasks: TaskSet
     _stopped = False
+
+    def __init__(self, group: Group, name: str) -> None:
+        self._group = group
+        self._now = group.clock.monotonic
+        self._tasks = TaskSet(group.own_loop, name)
+
+    def _left_s(self, until: float) -> float:
+        return max(0.0, until - self._now())
+
+    def _spawn_quietly[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Start a task whose error is not logged if its caller has stopped waiting."""
+        task = self._tasks.spawn(work)
+        task.add_done_callback(retrieve_error)
+        return task
 
     def stop(self) -> None:
         self._stopped = True

@@ -17,13 +17,12 @@ from quorate.consistency.store.session import Session
 from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.coordination.leases import Lease, Leases
 from quorate.core.errors import OwnerDead, QuorateError, Timeout
-from quorate.core.group.task_set import TaskSet
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
 from quorate.core.machine.agents.ownership import lease_owner
 from quorate.core.machine.machine import Machine
 from quorate.core.structures.dicts import drop_oldest
-from quorate.core.system.tasks import retrieve_error, shield
+from quorate.core.system.tasks import shield
 from quorate.core.values import codec
 from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.ownership import stop_reasons
@@ -55,14 +54,13 @@ class OwnerLeases(TaskOwner):
     """The owner leases of one host or client."""
 
     def __init__(self, group: GroupTransport, host_id: str, ttl_s: float = OWNER_LEASE_S) -> None:
+        super().__init__(group, "owner lease")
         self._host_id = host_id
         self._ttl_s = ttl_s
-        self._group = group
         self.granted = Leases(group, session_ttl_s=ttl_s)
         self._held: dict[Owner, _Holding] = {}
         self._strings: OrderedDict[int, str] = OrderedDict()
         """Lease -> the description of its owner, if this host has seen it."""
-        self._tasks = TaskSet(self._group.own_loop, "owner lease")
         self._sessions = 0
 
     # --- one owner --------------------------------------------------------------------------------
@@ -79,10 +77,10 @@ class OwnerLeases(TaskOwner):
         if holding.lease is not None and not holding.lease.lost:
             return holding.lease
         if holding.granting is None or holding.granting.done():
-            left_s = until - self._group.clock.monotonic()
+            left_s = until - self._now()
             if left_s <= 0:
                 raise Timeout(f"{holding.text} got no lease in time; nothing was changed")
-            holding.granting = self._spawn(self._grant(holding, left_s))
+            holding.granting = self._spawn_quietly(self._grant(holding, left_s))
         lease = await shield(holding.granting)
         self._check(owner)  # the owner may have ended, and revoked the lease, meanwhile
         return lease
@@ -97,7 +95,9 @@ class OwnerLeases(TaskOwner):
             lease.when_lost(
                 lambda why: lose_agent(session, name, f"its owner's lease ended: {why}")
             )
-            links[name] = self._spawn(run_link(agents, name, session, lease_owner(lease.id), page))
+            links[name] = self._spawn_quietly(
+                run_link(agents, name, session, lease_owner(lease.id), page)
+            )
 
     def _text(self, owner: Owner) -> str:
         if isinstance(owner, Session):
@@ -140,7 +140,7 @@ class OwnerLeases(TaskOwner):
         holding.text = stop_reasons.task_end(holding.text, error, cancelled=task.cancelled())
         if holding.lease is not None:
             self._remember(holding.lease.id, holding.text)
-        self._spawn(self._end(task))
+        self._spawn_quietly(self._end(task))
 
     async def _end(self, owner: Owner) -> None:
         """Revoke the owner's lease, so that its agents lose this owner immediately."""
@@ -155,11 +155,6 @@ class OwnerLeases(TaskOwner):
                 lease = await shield(holding.granting)
             if lease is not None and not lease.lost:
                 await lease.revoke(timeout=REVOKE_TIMEOUT_S)
-
-    def _spawn(self, work: Any) -> asyncio.Task[Any]:
-        task = self._tasks.spawn(work)
-        task.add_done_callback(retrieve_error)
-        return task
 
     # --- descriptions -----------------------------------------------------------------------------
 

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import QuorateError, Timeout
 from quorate.core.group.group import Group
-from quorate.core.group.task_set import TaskSet
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import NO_TIMER
@@ -76,9 +75,8 @@ class Balancer(TaskOwner):
     move: MoveAgent
 
     def __post_init__(self) -> None:
-        self._now = self.group.clock.monotonic
+        super().__init__(self.group, "balancer")
         self._timer = NO_TIMER
-        self._tasks = TaskSet(self.group.own_loop, "balancer")
         self._hosts: frozenset[tuple[str, int, bool]] = frozenset()
         self._calm_since: float | None = None
         self._levelled: frozenset[str] = frozenset()

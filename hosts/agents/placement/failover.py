@@ -33,7 +33,6 @@ from quorate.core.calls.retry import backoff_s
 from quorate.core.errors import QuorateError, Refused
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.rpc import Reply
-from quorate.core.group.task_set import TaskSet
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.write_batch import AGENT_MESSAGES, OPEN_RUNS
 from quorate.core.structures.dicts import totals
@@ -89,10 +88,9 @@ class FailoverPlacer(TaskOwner):
     classes: Classes
 
     def __post_init__(self) -> None:
-        self.group = self.context.group
+        super().__init__(self.context.group, "placer")
         self._up_at: dict[str, float] = {}
         self._leads_since: float | None = None
-        self._tasks = TaskSet(self.group.own_loop, "placer")
         self._again = NO_TIMER
         self._again_at = float("inf")
         self._all = True
@@ -121,24 +119,24 @@ class FailoverPlacer(TaskOwner):
         self._counts: dict[str, int] = dict.fromkeys(
             ("placed", "expired", "refused", "unavailable", "passes", "without_room"), 0
         )
-        self.group.requests.handle(WANTED, self._on_wanted)
+        self._group.requests.handle(WANTED, self._on_wanted)
 
     # --- events -----------------------------------------------------------------------------------
 
     def on_leader(self) -> None:
         """Start or stop placing when the leader changes."""
-        if not self.group.leads:
+        if not self._group.leads:
             self._leads_since = None
             self.backlogs.clear()
             self._wanted.clear()
-            self.group.error_log.succeeded(PLACEMENT)
+            self._group.error_log.succeeded(PLACEMENT)
         elif self._leads_since is None:
-            self._leads_since = self.group.clock.monotonic()
+            self._leads_since = self._now()
             self.check()
 
     def on_peer(self, peer: str, *, up: bool) -> None:
         if up:
-            self._up_at[peer] = self.group.clock.monotonic()
+            self._up_at[peer] = self._now()
         else:
             self._up_at.pop(peer, None)
 
@@ -173,7 +171,7 @@ class FailoverPlacer(TaskOwner):
                 self._check_within(0.0)
 
     def _orphans(self, names: Iterable[str]) -> list[AgentRecord]:
-        machine = self.group.machine
+        machine = self._group.machine
         records = filter(None, map(machine.agent, names))
         return [record for record in records if record.lease and not machine.lease(record.lease)]
 
@@ -181,28 +179,28 @@ class FailoverPlacer(TaskOwner):
         """Check periodically for unplaced agents, in case an event was missed."""
         if self._leads_since is None or self._again is not NO_TIMER or not self._goes_on():
             return
-        if self.group.machine.ended_agent_leases() or self.group.machine.agents_on_count(0):
+        if self._group.machine.ended_agent_leases() or self._group.machine.agents_on_count(0):
             self._check_within(0.0, everything=True)
 
     # --- scheduling -------------------------------------------------------------------------------
 
     def _check_within(self, delay_s: float, *, everything: bool = False) -> None:
-        if self._stopped or not self.group.leads:
+        if self._stopped or not self._group.leads:
             return
         self._all = self._all or everything
-        at = self.group.clock.monotonic() + delay_s
+        at = self._now() + delay_s
         if at >= self._again_at:
             return
         self._again.cancel()
         self._again_at = at
-        self._again = self.group.scheduler.call_later(delay_s, self._begin)
+        self._again = self._group.scheduler.call_later(delay_s, self._begin)
 
     def _begin(self) -> None:
         if self._tasks:
-            self._again = self.group.scheduler.call_later(BACKOFF_MIN_S, self._begin)
+            self._again = self._group.scheduler.call_later(BACKOFF_MIN_S, self._begin)
             return
         self._again, self._again_at = NO_TIMER, float("inf")
-        if not self._stopped and self.group.leads:
+        if not self._stopped and self._group.leads:
             self._tasks.spawn(self._pass())
 
     def _plan_next(self, took_s: float, *, everything: bool) -> None:
@@ -215,9 +213,9 @@ class FailoverPlacer(TaskOwner):
             self._check_within(0.0)
         if not self._left:
             return
-        delay_s = max(self._rest_s, self._backoff_s * (0.75 + 0.5 * self.group.rng.random()))
+        delay_s = max(self._rest_s, self._backoff_s * (0.75 + 0.5 * self._group.rng.random()))
         self._futile_passes += 1
-        due_s = max(BACKOFF_MIN_S, self._deadline - self.group.time.now_ms() / 1000)
+        due_s = max(BACKOFF_MIN_S, self._deadline - self._group.time.now_ms() / 1000)
         self._check_within(min(delay_s, due_s), everything=True)
 
     @property
@@ -226,12 +224,12 @@ class FailoverPlacer(TaskOwner):
 
     def _joining(self) -> float:
         """Return the seconds to wait for newly connected hosts to join, or 0."""
-        now = self.group.clock.monotonic()
+        now = self._now()
         since = self._leads_since if self._leads_since is not None else now
         rows = self.candidates.agent_hosts.rows
         left_s = 0.0
         for peer in self.context.members():
-            if peer not in rows and (peer == self.group.host_id or self.context.is_up(peer)):
+            if peer not in rows and (peer == self._group.host_id or self.context.is_up(peer)):
                 came_at = max(since, self._up_at.get(peer, since))
                 left_s = max(left_s, came_at + JOIN_GRACE_S - now)
         return left_s
@@ -240,7 +238,7 @@ class FailoverPlacer(TaskOwner):
 
     async def _pass(self) -> None:
         """Try to place all unplaced agents, or only those in `_fresh`."""
-        began = self.group.clock.monotonic()
+        began = self._now()
         everything, self._all = self._all, False
         fresh, self._fresh = list(self._fresh), {}
         self._counts["passes"] += 1
@@ -254,26 +252,26 @@ class FailoverPlacer(TaskOwner):
                 await self._through_queue(only_count=grace_s > 0)
             else:
                 await self._place_wanted()
-                records = map(self.group.machine.agent, fresh)
+                records = map(self._group.machine.agent, fresh)
                 await self._place([one for one in records if one is not None and not one.lease])
         finally:
             self.waiting = self._left if everything else self.waiting + self._left
             while self._failed_over and not (self.backlogs and self._progress):
                 self.on_failed_over(*self._failed_over.popitem())
         if not self._cut_off:
-            self.group.error_log.succeeded(PLACEMENT)
+            self._group.error_log.succeeded(PLACEMENT)
         if grace_s > 0 and self._left:
             self._check_within(grace_s, everything=True)
         else:
-            took_s = self.group.clock.monotonic() - began
+            took_s = self._now() - began
             self._plan_next(took_s, everything=everything)
 
     def _goes_on(self) -> bool:
-        return not self._stopped and self.group.leads and not self._cut_off
+        return not self._stopped and self._group.leads and not self._cut_off
 
     async def _through_ended(self, *, only_count: bool) -> None:
         """Place the agents of the ended leases, but only one batch of each backlog."""
-        machine, left = self.group.machine, self._left
+        machine, left = self._group.machine, self._left
         leases = machine.ended_agent_leases()
         self.backlogs = {lease: self.backlogs[lease] for lease in leases if lease in self.backlogs}
         if not only_count:
@@ -287,7 +285,7 @@ class FailoverPlacer(TaskOwner):
             self._left = left + sum(map(machine.agents_on_count, leases))
 
     def _has_backlog(self, lease: int) -> bool:
-        return lease in self.backlogs or self.group.machine.agents_on_count(lease) > BATCH_AGENTS
+        return lease in self.backlogs or self._group.machine.agents_on_count(lease) > BATCH_AGENTS
 
     async def _place_busy(self, lease: int) -> None:
         """Place the agents of a lease that are not dormant. They are looked for only once."""
@@ -318,7 +316,7 @@ class FailoverPlacer(TaskOwner):
         """Yield the agents of a lease. Those that are wanted meanwhile go before the next page."""
         while self._goes_on():
             await self._place_wanted()
-            page = self.group.machine.agents_on(lease, after=after, limit=BATCH_AGENTS)
+            page = self._group.machine.agents_on(lease, after=after, limit=BATCH_AGENTS)
             yield page
             if len(page) < BATCH_AGENTS:
                 return
@@ -335,7 +333,7 @@ class FailoverPlacer(TaskOwner):
 
     def _is_dormant(self, record: AgentRecord) -> bool:
         """Return whether only a new message can give an agent anything to do."""
-        machine, known = self.group.machine, self.classes.get(record.kind)
+        machine, known = self._group.machine, self.classes.get(record.kind)
         if record.reminders or record.status == "starting" or known is None or known.cls.eager:
             return False
         prefix, stored = f"{record.name}*", (OPEN_RUNS, AGENT_MESSAGES)
@@ -344,7 +342,7 @@ class FailoverPlacer(TaskOwner):
 
     async def _through_queue(self, *, only_count: bool) -> None:
         """Place the agents that have no host, oldest first."""
-        machine = self.group.machine
+        machine = self._group.machine
         if only_count:
             self._left += machine.agents_on_count(0)
             return
@@ -376,7 +374,7 @@ class FailoverPlacer(TaskOwner):
 
     def _commands(self, page: list[AgentRecord]) -> Iterator[Coroutine[Any, Any, None]]:
         for record in page:
-            if record.status == "failed" or is_lost_start(self.group.machine, record):
+            if record.status == "failed" or is_lost_start(self._group.machine, record):
                 continue
             demand = demand_of(record)
             needed = (demand.shape, demand.resources)
@@ -389,7 +387,7 @@ class FailoverPlacer(TaskOwner):
                 self.on_unplaced(record)
             self._hopeless.add(needed)
             until = _deadline_of(record)
-            if until and until <= self.group.time.now_ms() / 1000:
+            if until and until <= self._group.time.now_ms() / 1000:
                 yield self._expire(record, demand)
             else:
                 self._left += 1
@@ -400,7 +398,9 @@ class FailoverPlacer(TaskOwner):
 
     async def _bind(self, record: AgentRecord, host: str, lease: int) -> None:
         # The work of a host that has stopped in good order is not suspected of a crash.
-        mode = "move" if record.lease and has_survived(self.group.machine, record.lease) else "take"
+        mode = (
+            "move" if record.lease and has_survived(self._group.machine, record.lease) else "take"
+        )
         is_handed_over = mode == "move" and self._has_backlog(record.lease)  # by a graceful stop
         try:
             await self.bindings.bind(
@@ -434,7 +434,7 @@ class FailoverPlacer(TaskOwner):
             self._progress += 1
 
     def _on_unavailable(self, error: QuorateError) -> None:
-        self.group.error_log.ended(PLACEMENT, error)
+        self._group.error_log.ended(PLACEMENT, error)
         self._counts["unavailable"] += 1
         self._left += 1
         self._cut_off += 1

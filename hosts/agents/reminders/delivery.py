@@ -19,7 +19,6 @@ from quorate.core.calls.background_calls import begin_background, end_background
 from quorate.core.calls.retry import Retry
 from quorate.core.calls.retry_policy import after_failure
 from quorate.core.errors import QuorateError, StorageFull, TooManyCrashes
-from quorate.core.group.task_set import TaskSet
 from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.values.value_checks import writable
@@ -65,8 +64,8 @@ class Deliveries(TaskOwner):
     """Whether the work must stay behind the earlier messages of the agent that caused it."""
 
     def __init__(self, context: AgentContext, this_host: DeliveryHost) -> None:
+        super().__init__(context.group, "delivery")
         self._context = context
-        self._group = context.group
         self._this_host = this_host
         self.schedule = DueQueue()
         self._changed: dict[str, bool] = {}
@@ -74,7 +73,6 @@ class Deliveries(TaskOwner):
         self._queue = FairQueue()
         self._timer = NO_TIMER
         self._soon = False
-        self._tasks = TaskSet(context.group.own_loop, "delivery")
         self._counts = dict.fromkeys(("done", "failed", "put_off", "told"), 0)
 
     # --- methods for subclasses -------------------------------------------------------------------
@@ -202,7 +200,7 @@ class Deliveries(TaskOwner):
         for delivery in due:
             queue.add(delivery)
         if queue.is_blocked:
-            queue.release_slow(self._group.clock.monotonic(), self._is_busy)
+            queue.release_slow(self._now(), self._is_busy)
         for _ in range(DELIVERIES_PER_CHECK_MAX):
             delivery = queue.pop()
             if delivery is None:
@@ -312,7 +310,7 @@ class Deliveries(TaskOwner):
             self._on_undelivered(delivery, error)
             return
         delivery.message = message
-        self._queue.started(delivery.name, self._group.clock.monotonic(), limit)
+        self._queue.started(delivery.name, self._now(), limit)
 
     def _note_failure(self, delivery: Delivery, error: BaseException) -> None:
         # Work that left with its agent has not kept failing, even if the agent comes back.

@@ -19,7 +19,6 @@ from quorate.consistency.store.keyspace import Keyspace
 from quorate.core.calls.retry import backoff_s
 from quorate.core.errors import NotCommitted, QuorateError, Stopped
 from quorate.core.group.rpc import Reply
-from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands
 from quorate.core.structures.dicts import totals
 from quorate.hosts.agents.model.task_owner import TaskOwner
@@ -49,10 +48,10 @@ class Cleanup(TaskOwner):
     """One host's queue of scopes to delete."""
 
     def __init__(self, shared: SharedState, context: AgentContext) -> None:
+        super().__init__(context.group, "agent state cleanup")
         self._shared = shared
         self._context = context
         self._waiting: dict[str, None] = {}
-        self._tasks = TaskSet(context.group.own_loop, "agent state cleanup")
         self.idle = asyncio.Event()
         """Set while nothing is to be cleaned."""
         self.idle.set()
@@ -84,7 +83,7 @@ class Cleanup(TaskOwner):
     async def _attempt(self, scope: str) -> bool:
         """Delete a scope, or move it to the end of the queue and return False."""
         what = f"the deletion of the state of the stopped agent {scope!r}"
-        error_log = self._context.group.error_log
+        error_log = self._group.error_log
         try:
             await self._clean(scope)
         except Stopped:
@@ -105,7 +104,7 @@ class Cleanup(TaskOwner):
         """
         if scope in self._shared.open_here or incarnation_of(scope) is None:
             return
-        until = self._context.group.clock.monotonic() + CALL_S
+        until = self._now() + CALL_S
         core = (await self._shared.ready(until)).core
         if core.plane.strong.has_any(core.name):
             await self._clean_strong(core, scope)
@@ -113,16 +112,16 @@ class Cleanup(TaskOwner):
             await self._clean_local(core, scope)
             return
         for owner in core.plane.nearest(core.homes(scope + "/")):
-            await self._context.group.requests.ask(owner, CLEAN, [scope], CALL_S)
+            await self._group.requests.ask(owner, CLEAN, [scope], CALL_S)
             return
         raise _nobody(scope)
 
     async def _clean_strong(self, core: Keyspace, scope: str) -> None:
-        machine, prefix = self._context.group.machine, scope + "/"
+        machine, prefix = self._group.machine, scope + "/"
         more = bool(machine.kv_range(prefix=prefix, ns=NAMESPACE, limit=1))
         while more:
             command = commands.delete_prefix(prefix, NAMESPACE)
-            _, _, answer = await self._context.group.propose(command, 64, CALL_S)
+            _, _, answer = await self._group.propose(command, 64, CALL_S)
             self._counts["keys"] += int(answer[1])
             more = bool(answer[2])
 
@@ -151,7 +150,7 @@ class Cleanup(TaskOwner):
     async def _answer(self, args: list[Any], reply: Reply) -> None:
         try:
             scope = str(args[0])
-            until = self._context.group.clock.monotonic() + CALL_S
+            until = self._now() + CALL_S
             core = (await self._shared.ready(until)).core
             if incarnation_of(scope) is None or not core.is_home(scope + "/"):
                 raise _nobody(scope)
@@ -200,29 +199,29 @@ class StateSweeper(TaskOwner):
         found: Callable[[str], None],
         is_unfinished: IsUnfinished,
     ) -> None:
+        super().__init__(context.group, "agent state sweep")
         self._shared = shared
         self._found = found
         self._is_unfinished = is_unfinished
         self._context = context
-        self._next = context.group.clock.monotonic() + SWEEP_S * (0.5 + context.group.rng.random())
-        self._tasks = TaskSet(context.group.own_loop, "agent state sweep")
+        self._next = self._now() + SWEEP_S * (0.5 + context.group.rng.random())
         self._counts = dict.fromkeys(("sweeps", "found"), 0)
         self._swept_revision = 0
 
     def on_beat(self, now: float) -> None:
         if now >= self._next and not self._tasks:
-            self._next = now + SWEEP_S * (0.5 + self._context.group.rng.random())
+            self._next = now + SWEEP_S * (0.5 + self._group.rng.random())
             self._tasks.spawn(self._run())
 
     async def _run(self) -> None:
         what = "the search for state that stopped agents left behind"
-        with self._context.group.error_log.attempt(what, every_s=1.5 * SWEEP_S):
+        with self._group.error_log.attempt(what, every_s=1.5 * SWEEP_S):
             await self.sweep()
 
     async def sweep(self) -> int:
         """Scan everything once, and return the number of scopes to delete."""
         self._counts["sweeps"] += 1
-        group = self._context.group
+        group = self._group
         before = group.machine.revision
         alive = await self._alive()
         dead: set[str] = set()
@@ -241,7 +240,7 @@ class StateSweeper(TaskOwner):
         lives: set[int] = set()
         after = ""
         while True:
-            page = self._context.group.machine.agents(after=after, limit=PAGE_AGENTS)
+            page = self._group.machine.agents(after=after, limit=PAGE_AGENTS)
             lives.update(record.life for record in page)
             if len(page) < PAGE_AGENTS:
                 return lives
@@ -251,7 +250,7 @@ class StateSweeper(TaskOwner):
     async def _check_strong(self, before: int, alive: set[int], dead: set[str]) -> None:
         """Scan the strong plane, reading one key of each scope."""
         start, scanned = "", 0
-        while page := self._context.group.machine.kv_range(start=start, ns=NAMESPACE, limit=1):
+        while page := self._group.machine.kv_range(start=start, ns=NAMESPACE, limit=1):
             scope = page[0].key.partition("/")[0]
             if is_left(scope, before, alive):
                 dead.add(scope)

@@ -19,7 +19,6 @@ from typing import Any, Final, NamedTuple
 from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.core.group.rpc import PING, REPLACE, SURVEY, Reply, answer
-from quorate.core.group.task_set import TaskSet
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.system.tasks import answers_of
 from quorate.core.wire.limits import SOCKET_BYTES
@@ -76,10 +75,9 @@ class LeaderCheck(TaskOwner):
     on_delay: Callable[[bool], None]
 
     def __post_init__(self) -> None:
+        super().__init__(self.group, "leader check")
         self._node = self.raft.node
-        self._now = self.group.clock.monotonic
         self._requests = self.group.requests
-        self._tasks = TaskSet(self.group.own_loop, "leader check")
         self._overloaded_at = -math.inf
         self._found_slow_at: dict[str, float] = {}
         self._reached_at: dict[str, float] = {}
