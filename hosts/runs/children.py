@@ -17,12 +17,13 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 from quorate.core.calls.retry import Backoff
 from quorate.core.errors import Fenced, NotFound, RunStarted, Unavailable
 from quorate.core.group.fingerprints import UNKNOWN_CALLER
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands
 from quorate.core.system.tasks import retrieve_error, shield, start_task
 from quorate.core.telemetry import tracing
 from quorate.core.values import codec
 from quorate.hosts.agents.messaging.guaranteed_tells import start_recipient
 from quorate.hosts.agents.model.envelope import decode_call
+from quorate.hosts.agents.model.group_rows import transact
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.runs import child_links
 from quorate.hosts.runs.child_links import Link
@@ -182,8 +183,9 @@ class Children:
         raise Fenced(f"agent {self.activation.name!r} left this host", outcome="unknown")
 
     async def _propose(self, command: Command, size_bytes: int) -> bool:
-        _, _, answer = await self._group.propose(command, size_bytes, CALL_S)
-        return bool(results.raise_for(answer, f"a child of run {self.journal.id!r}")[1])
+        return await transact(
+            self._group, command, size_bytes, CALL_S, f"a child of run {self.journal.id!r}"
+        )
 
     async def wait_kept(self) -> None:
         """Wait until all operations are committed. Raises `Fenced`."""

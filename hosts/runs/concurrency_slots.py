@@ -12,9 +12,8 @@ from collections.abc import Coroutine, Iterable
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.machine import results
-from quorate.core.machine.commands import Command
 from quorate.core.machine.watches import changed_keys
+from quorate.hosts.agents.model.group_rows import transact
 from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.runs import concurrency_keys
 from quorate.hosts.runs.rows import RUNS, page_of
@@ -92,10 +91,9 @@ class Admissions(LeaderTask):
         command = concurrency_keys.admission(self._group.machine, key, ids)
         if command is None:
             return True
-        is_done = await self._attempt("the start of runs that wait for a key", self._apply(command))
+        admitted = transact(
+            self._group, command, COMMAND_BYTES, CALL_S, "start runs that wait for a key"
+        )
+        is_done = await self._attempt("the start of runs that wait for a key", admitted)
         self._changed.setdefault(key, OrderedDict()).update(dict.fromkeys(() if is_done else ids))
         return is_done is not None
-
-    async def _apply(self, command: Command) -> bool:
-        _, _, answer = await self._group.propose(command, COMMAND_BYTES, CALL_S)
-        return bool(results.raise_for(answer, "start runs that wait for a key")[1])

@@ -17,7 +17,7 @@ from quorate.core.calls.retry import Backoff
 from quorate.core.errors import Cancelled, NotCommitted, QuorateError, Refused, UsageError
 from quorate.core.group import fingerprints
 from quorate.core.group.cluster_time import REPORT_DELAY_MS
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands
 from quorate.core.machine.watches import changed_keys
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.system.clock import NO_TIMER, Timer
@@ -26,6 +26,7 @@ from quorate.core.telemetry.usage_warnings import warn_once
 from quorate.core.values import codec
 from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.model.envelope import encode_call, error_parts
+from quorate.hosts.agents.model.group_rows import result_of, still_absent
 from quorate.hosts.agents.model.message import MIN_VERSION
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.reminders.delivery import Deliveries
@@ -178,7 +179,7 @@ class LocalRuns(Deliveries):
         if fingerprint := self.fingerprint(id_, arguments, caller):
             carried = {**(carried or {}), fingerprints.FINGERPRINT: fingerprint}
         run = RunRow(name, method, body, now_ms, now_ms, carried=carried, min_version=min_version)
-        new = [commands.compare(id_, "exists", "=", False, ns=RUNS)]
+        new = [still_absent(id_, RUNS)]
         at_ms, writes = self.due_ms(delay_s), list[commands.Command]()
         if parent is not None:
             run, new, writes = run._replace(parent=parent[0]), new + parent[1], [parent[2]]
@@ -203,8 +204,9 @@ class LocalRuns(Deliveries):
         size_bytes = len(body) + 2 * len(writes) * len(id_ + name + key)
         self._starting.set()
         self._starting.clear()
-        _, _, answer = await group.propose(command, size_bytes, timeout)
-        _, is_new, found = results.raise_for(answer, f"start run {id_!r}")
+        _, is_new, found = await result_of(
+            group, command, size_bytes, timeout, f"start run {id_!r}"
+        )
         if not is_new and found[0] is None and parent is None:
             raise NotCommitted(f"an expired run with the ID {id_!r} is still being removed: retry")
         if not is_new and found[0] is not None:

@@ -9,10 +9,11 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import AgentNotFound, NotFound
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.values import codec
 from quorate.hosts.agents.model.envelope import error_parts
+from quorate.hosts.agents.model.group_rows import result_of, still_absent
 from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.runs.child_links import (
     cancellation,
@@ -176,8 +177,7 @@ class RunCleanup(LeaderTask):
         """Return whether the command was applied, even if its comparisons failed."""
 
         async def applied() -> bool:
-            _, _, answer = await self._group.propose(command, size_bytes, CALL_S)
-            results.raise_for(answer)
+            await result_of(self._group, command, size_bytes, CALL_S, "")
             return True
 
         return bool(await self._attempt("the cleanup of finished runs", applied()))
@@ -232,7 +232,7 @@ class RunCollector(RunCleanup):
         machine, id_ = self._group.machine, listed.key.partition("*")[2]
         row, unlist = machine.kv_get(id_, RUNS), commands.delete(listed.key, ENDED)
         if row is None:
-            yield commands.compare(id_, "exists", "=", False, ns=RUNS), [unlist]
+            yield still_absent(id_, RUNS), [unlist]
             return
         run = read_run(row.value)
         same = unchanged(row)

@@ -21,6 +21,7 @@ from quorate.core.machine.write_batch import STEPS as STEPS
 from quorate.core.telemetry.tracing import Carried
 from quorate.core.values import codec
 from quorate.core.values.value_checks import check_text
+from quorate.hosts.agents.model.group_rows import row_of, same_revision
 
 RUNS: Final = "quorate.runs"
 MAIL: Final = "quorate.run.mail"
@@ -343,7 +344,7 @@ def page_of(machine: Machine, ns: str, start: str, limit: int) -> tuple[list[KvR
 def read_step(data: bytes) -> StepRow | None:
     """Decode a step's row. Returns None for a step that must be done again."""
     fields = _fields_of(data)
-    return None if fields is None else StepRow(*fields[: len(StepRow._fields)])
+    return None if fields is None else row_of(StepRow, fields)
 
 
 def type_of(error: list[Any]) -> str:
@@ -407,7 +408,7 @@ def check_channel(channel: object) -> None:
 
 def unchanged(record: KvRecord, ns: str = RUNS) -> commands.Command:
     """Build the comparison that fails if the row was written or deleted after it was read."""
-    return commands.compare(record.key, "mod", "=", record.mod_revision, ns=ns)
+    return same_revision(record, ns)
 
 
 def run_write(id_: str, run: RunRow) -> commands.Command:

@@ -15,12 +15,13 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.errors import NotCommitted, Refused
 from quorate.core.group.idempotency import WriteKeywords
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.system.clock import countdown
 from quorate.core.values import codec
+from quorate.hosts.agents.model.group_rows import still_absent, transact
 from quorate.hosts.runs import description
 from quorate.hosts.runs.call_scopes import (
     BodyScope,
@@ -222,7 +223,7 @@ class RunHandleService:
                     "quorate.continue_as_new() in the run before sending more"
                 )
             compares, writes = self._waking(run)
-            new = commands.compare(key, "exists", "=", False, ns=MAIL)
+            new = still_absent(key, MAIL)
             is_open = commands.compare(
                 ending, "version", "=", mark.version if mark else 0, ns=STEPS
             )
@@ -283,12 +284,13 @@ class RunHandleService:
         )
 
     async def _if_same(self, record: KvRecord, to: Changes, size_bytes: int, until: float) -> bool:
-        _, _, answer = await self._group.propose(
+        return await transact(
+            self._group,
             commands.txn([unchanged(record), *to[0]], to[1]),
             size_bytes + len(record.value) + 500 * len(to[1]),
             max(0.0, until - self._group.clock.monotonic()),
+            f"run {self.id!r}",
         )
-        return bool(results.raise_for(answer, f"run {self.id!r}")[1])
 
     async def retry(self, step: str, change: WriteKeywords) -> None:
         once = self._group.once

@@ -17,10 +17,11 @@ from itertools import batched, chain, count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core.errors import NotFound, Refused, Timeout, UsageError
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.values import codec
 from quorate.core.version import SAFE_DEFAULTS_VERSION
+from quorate.hosts.agents.model.group_rows import row_of, still_absent, transact
 from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.runs import concurrency_keys, cron
 from quorate.hosts.runs import schedule_times as times
@@ -87,7 +88,7 @@ class Schedule(_ScheduleFields):
 
 def read_schedule(record: KvRecord) -> ScheduleRow:
     """Decode a row of `SCHEDULES`."""
-    return ScheduleRow(*codec.loads(record.value)[: len(ScheduleRow._fields)])
+    return row_of(ScheduleRow, codec.loads(record.value))
 
 
 def _keyless_run(machine: Machine, name: str, row: ScheduleRow) -> str:
@@ -215,7 +216,7 @@ class Schedules(LeaderTask):
         All changes go through this method. Returns False if the row no longer matches `record`.
         """
         if record is None:
-            same, then = [commands.compare(name, "exists", "=", False, ns=SCHEDULES)], []
+            same, then = [still_absent(name, SCHEDULES)], []
         else:
             same = [unchanged(record, SCHEDULES)]
             then = [commands.delete(_due_key(read_schedule(record).due_ms, name), DUE)]
@@ -227,13 +228,14 @@ class Schedules(LeaderTask):
             then.append(commands.put(_due_key(row.due_ms, name), codec.dumps(None), ns=DUE))
             size_bytes += 2 * len(row.body)
             if run is not None:
-                same.append(commands.compare(row.last, "exists", "=", False, ns=RUNS))
+                same.append(still_absent(row.last, RUNS))
                 then += opening(row.last, run, concurrency_keys.QUEUED_MS if run.key else 0)
                 if run.key:
                     same.append(concurrency_keys.same_place(row.last, None))
                     then += concurrency_keys.joining(self._group.machine, row.last, run, 0)
-        _, _, answer = await self._group.propose(commands.txn(same, then), size_bytes, timeout_s)
-        return bool(results.raise_for(answer, f"schedule {name!r}")[1])
+        return await transact(
+            self._group, commands.txn(same, then), size_bytes, timeout_s, f"schedule {name!r}"
+        )
 
     # --- on the leader's host ---------------------------------------------------------------------
 

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from quorate.core.calls.retry import Retry, backoff_s
 from quorate.core.calls.retry_policy import after_failure
+from quorate.hosts.agents.model.group_rows import row_of
 from quorate.hosts.topics.rows import Row
 from quorate.hosts.user_code.failures import text_of
 
@@ -57,7 +58,7 @@ class FailedAttempt(NamedTuple):
 
 
 def read_claim(plain: list[Any]) -> Claim:
-    return Claim(*plain[: len(Claim._fields)])
+    return row_of(Claim, plain)
 
 
 def handed_back(claim: Claim) -> Claim:

@@ -23,6 +23,7 @@ from quorate.core.machine.write_batch import AGENT_MESSAGES, AgentChange
 from quorate.core.values import codec
 from quorate.hosts.agents.model.durable_message import DurableMessage, list_as_dead, waits
 from quorate.hosts.agents.model.envelope import encode_call
+from quorate.hosts.agents.model.group_rows import same_revision
 from quorate.hosts.agents.model.names import check_name
 from quorate.hosts.agents.model.topic_messages import KEY
 from quorate.hosts.topics import rows
@@ -217,8 +218,9 @@ class Router:
         if wanted is None or not self._group.leads:
             return
         if not any(waits(one.value) for one in machine.kv_rows(f"{name}*t", AGENT_MESSAGES)):
-            same = commands.compare(key, "mod", "=", wanted.mod_revision, rows.NAMESPACE)
-            await self._background.write([same], [rows.delete(key)])
+            await self._background.write(
+                [same_revision(wanted, rows.NAMESPACE)], [rows.delete(key)]
+            )
             return
         if machine.agent(name) is None:
             async with self._starting:

@@ -21,6 +21,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.write_batch import TOPICS
 from quorate.core.telemetry.tracing import Carried
 from quorate.core.values import codec, typed
+from quorate.hosts.agents.model.group_rows import row_of
 from quorate.hosts.agents.model.topic_messages import Message, check_word
 
 NAMESPACE: Final = TOPICS
@@ -191,13 +192,13 @@ def encode_value(topic: str, value: Any, kind: type[Any] | None) -> bytes:
 
 
 def decode_row(data: bytes) -> Row:
-    return Row(*codec.loads(data)[: len(Row._fields)])
+    return row_of(Row, codec.loads(data))
 
 
 def decode_stored(data: bytes) -> Stored:
     fields = codec.loads(data)
     kind = Pack if fields[0] == PACK_FORMAT else Row
-    return kind(*fields[: len(kind._fields)])
+    return row_of(kind, fields)
 
 
 def read_stored(record: bytes) -> Stored:

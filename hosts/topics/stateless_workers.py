@@ -14,8 +14,9 @@ from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
 from quorate.core.errors import Unavailable, UsageError
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands
 from quorate.core.values import codec, typed
+from quorate.hosts.agents.model.group_rows import result_of
 from quorate.hosts.topics import attempts, rows
 from quorate.hosts.topics.background import BackgroundWork
 from quorate.hosts.topics.consumers import missed
@@ -123,7 +124,7 @@ class StatelessWorkers:
         grant = commands.lease_grant(int(ttl_s * 1000), take.lease)
         state: State = {"asking": 1, "policy": policy, "lease": take.lease}
         try:
-            results.raise_for((await self._group.propose(grant, 32, None))[2], "lease")
+            await result_of(self._group, grant, 32, None, "lease")
             with self._delegate(which, state) as share:
                 taken, _ = await share.run(self._group.timeout_s)
         except BaseException:

@@ -39,6 +39,7 @@ from quorate.hosts.agents.model.crashes import (
 )
 from quorate.hosts.agents.model.failed_agents import pause_key
 from quorate.hosts.agents.model.failed_starts import is_supervised_start
+from quorate.hosts.agents.model.group_rows import deletion_of
 from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.agents.state.interrupted_starts import follows_lost_start
 
@@ -426,9 +427,5 @@ class _Collector(LeaderTask):
         return not is_running and record.at_ms < self._group.time.now_ms() - KEPT_S * 1000
 
     async def _delete(self, rows: list[KvRecord]) -> None:
-        command = commands.txn(
-            [commands.compare(row.key, "mod", "=", row.mod_revision, CRASHES) for row in rows],
-            [commands.delete(row.key, CRASHES) for row in rows],
-        )
-        proposed = self._group.propose(command, 160 * len(rows), CALL_S)
+        proposed = self._group.propose(deletion_of(rows, CRASHES), 160 * len(rows), CALL_S)
         await self._attempt("deleting old crash records", proposed)

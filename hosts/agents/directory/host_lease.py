@@ -26,7 +26,7 @@ from quorate.core.coordination.freeze_detector import FreezeDetector
 from quorate.core.coordination.lease_validity import ATTEMPTS_PER_PERIOD_MAX, RETRY_MIN_S, margin_s
 from quorate.core.errors import LeaseExpired, QuorateError, Refused
 from quorate.core.group.signals import Signal
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands
 from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import NO_TIMER
 from quorate.hosts.agents.directory import host_overrides
@@ -40,6 +40,7 @@ from quorate.hosts.agents.directory.hosts import (
 )
 from quorate.hosts.agents.model.classes import Classes
 from quorate.hosts.agents.model.context import AgentContext
+from quorate.hosts.agents.model.group_rows import result_of
 from quorate.hosts.agents.model.task_owner import TaskOwner
 
 if TYPE_CHECKING:
@@ -177,10 +178,13 @@ class HostLease(TaskOwner):
         self._candidate = lease
         self._plan()
         try:
-            _, _, answer = await group.propose(
-                commands.lease_grant(int(self._ttl_s * 1000), lease), 32, JOIN_TIMEOUT_S
+            await result_of(
+                group,
+                commands.lease_grant(int(self._ttl_s * 1000), lease),
+                32,
+                JOIN_TIMEOUT_S,
+                "lease of the host's agents",
             )
-            results.raise_for(answer, "lease of the host's agents")
             if self._now() >= self._expiry() and group.leader:
                 await self._keep_alive(group.leader, lease, self._now())
             if self._now() >= self._expiry() or group.stalled:
@@ -218,8 +222,7 @@ class HostLease(TaskOwner):
         data = row_value(row)
         command = commands.put(PREFIX + row.id, data, row.lease, NAMESPACE)
         self._published = None  # unknown from now on, so a change back is written too
-        _, _, answer = await self._group.propose(command, len(data) + 64, timeout_s)
-        results.raise_for(answer, f"row of host {row.id!r}")
+        await result_of(self._group, command, len(data) + 64, timeout_s, f"row of host {row.id!r}")
         self._published = row
 
     async def tell(self, timeout: float | None = None) -> None:

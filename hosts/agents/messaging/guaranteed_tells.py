@@ -29,7 +29,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.fingerprints import CALLER
 from quorate.core.group.namespaces import RECEIPTS
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands
 from quorate.core.machine.large_values import references_in, size_of
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.structures.dicts import drop_oldest
@@ -64,6 +64,7 @@ from quorate.hosts.agents.model.durable_message import (
     target_of,
     waits,
 )
+from quorate.hosts.agents.model.group_rows import result_of, still_absent, transact
 from quorate.hosts.agents.model.message import (
     BEHIND,
     MESSAGE_BYTES,
@@ -348,15 +349,15 @@ class GuaranteedSender(TaskOwner):
         sender = Sender(self._context.host_id)
         data = self.stored_form(sender, method, stored, options, known).encode()
         life, earlier = self._life_of(target), self._group.machine.kv_get(receipt, RECEIPTS)
-        is_new = commands.compare(receipt, "exists", "=", False, RECEIPTS)
+        is_new = still_absent(receipt, RECEIPTS)
         if earlier and "delivery" not in options and 0 < _recipient_life(earlier.value) < life:
             is_new = commands.compare(receipt, "mod", "=", earlier.mod_revision, RECEIPTS)
         put = commands.put(key, codec.dumps([0, data]), ns=AGENT_MESSAGES)
         command = commands.txn([is_new], [put, _put_receipt(options, life)])
         if stored is not body:
             command = commands.with_uploads([stored], command)
-        _, _, answer = await self._group.propose(command, len(data) + MESSAGE_BYTES, None)
-        if results.raise_for(answer, f"a tell to agent {target!r}")[1]:
+        size_bytes = len(data) + MESSAGE_BYTES
+        if await transact(self._group, command, size_bytes, None, f"a tell to agent {target!r}"):
             self._on_stored(("", target, rank_in(options)), key, known.starts)
             has_changed = target in self._starting or self._life_of(target) != life
             if has_changed and not (self._stopped or precedes_stop(self._group.machine, key)):
@@ -521,7 +522,7 @@ class GuaranteedSender(TaskOwner):
         key = f"{target}*client*{id_[-8:].encode().hex()}{letter_id(id_)}"
         record = self._directory.peek(target)
         command = commands.txn(
-            [commands.compare(key, "exists", "=", False, ns=AGENT_MESSAGES)],
+            [still_absent(key, AGENT_MESSAGES)],
             [
                 list_as_dead(durable, key, record.kind if record else ""),
                 commands.put(
@@ -529,10 +530,13 @@ class GuaranteedSender(TaskOwner):
                 ),
             ],
         )
-        _, _, answer = await self._group.propose(
-            command, len(durable.body) + len(durable.why), None
+        await result_of(
+            self._group,
+            command,
+            len(durable.body) + len(durable.why),
+            None,
+            f"keep a dead letter for agent {target!r}",
         )
-        results.raise_for(answer, f"keep a dead letter for agent {target!r}")
 
     # --- shutdown ---------------------------------------------------------------------------------
 

@@ -18,12 +18,13 @@ from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.coordination.leases import Lease, Leases
 from quorate.core.errors import OwnerDead, QuorateError, Timeout
 from quorate.core.group.transport import GroupTransport
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands
 from quorate.core.machine.agents.ownership import lease_owner
 from quorate.core.machine.machine import Machine
 from quorate.core.structures.dicts import drop_oldest
 from quorate.core.system.tasks import shield
 from quorate.core.values import codec
+from quorate.hosts.agents.model.group_rows import result_of
 from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.ownership import stop_reasons
 from quorate.hosts.agents.ownership.owner_links import lose_agent, run_link
@@ -123,8 +124,9 @@ class OwnerLeases(TaskOwner):
         try:
             data = codec.encode_value(holding.text)
             command = commands.put(f"{PREFIX}{lease.id}", data, lease.id, NAMESPACE)
-            _, _, answer = await self._group.propose(command, len(data) + 32, timeout_s)
-            results.raise_for(answer, f"row of {holding.text}")
+            await result_of(
+                self._group, command, len(data) + 32, timeout_s, f"row of {holding.text}"
+            )
         except QuorateError:
             pass  # ownership still works, but stop reasons show only the lease ID
         self._remember(lease.id, holding.text)

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from quorate.core.calls.retry import Retry
 from quorate.core.coordination.key_pages import key_pages
-from quorate.core.machine import commands
 from quorate.core.machine.records import AgentRecord, KvRecord, Reminder
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.telemetry import tracing
 from quorate.core.values import codec
 from quorate.hosts.agents.model.durable_message import RETRY, retry_fields
+from quorate.hosts.agents.model.group_rows import deletion_of, row_of
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -58,7 +58,7 @@ def _key(holder: ActivationProtocol | AgentRecord, id_: str) -> str:
 
 def _read(record: KvRecord | None) -> Row | None:
     data = None if record is None else read_stamped(record.value)[1]
-    return None if data is None else Row(*codec.loads(data)[: len(Row._fields)])
+    return None if data is None else row_of(Row, codec.loads(data))
 
 
 def keep(
@@ -123,10 +123,6 @@ async def forget_old(group: Group) -> None:
     """Delete obsolete rows in one pass, and then pause. Failures are left to the next pass."""
     async for page in key_pages(group.machine, NAMESPACE, "", PAGE_ROWS, PAUSE_S):
         if old := [one for one in page if not _counts(group, _read(one))]:
-            command = commands.txn(
-                [commands.compare(one.key, "mod", "=", one.mod_revision, NAMESPACE) for one in old],
-                [commands.delete(one.key, NAMESPACE) for one in old],
-            )
             with group.error_log.attempt("the cleanup after finished reminders"):
-                await group.propose(command, 160 * len(old), CALL_S)
+                await group.propose(deletion_of(old, NAMESPACE), 160 * len(old), CALL_S)
     await asyncio.sleep(REST_S)

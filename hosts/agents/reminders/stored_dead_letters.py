@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.errors import Refused
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands
 from quorate.core.machine.large_values import size_of
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.machine.write_batch import AGENT_MESSAGES
@@ -33,6 +33,7 @@ from quorate.hosts.agents.model.durable_message import (
     read_message,
     target_of,
 )
+from quorate.hosts.agents.model.group_rows import transact
 from quorate.hosts.user_code.value_validation import loaded
 
 if TYPE_CHECKING:
@@ -76,8 +77,7 @@ class StoredDeadLetters:
         )
         with self._context.error_log.attempt(CLEANUP):
             size_bytes = len(written) + 2 * len(row.key)
-            _, _, answer = await self._group.propose(command, size_bytes, CALL_S)
-            if results.raise_for(answer, CLEANUP)[1]:
+            if await transact(self._group, command, size_bytes, CALL_S, CLEANUP):
                 text = f"message {row.key!r} was dead-lettered"
                 self._group.failures.failed("messages", text, why)
 
@@ -157,8 +157,8 @@ class StoredDeadLetters:
             [_unchanged(record)],
             [commands.put(key, data, ns=AGENT_MESSAGES), commands.delete(listed, DEAD)],
         )
-        _, _, answer = await self._group.propose(command, 2 * len(listed) + len(data), None)
-        if not results.raise_for(answer, f"send a message to agent {target_of(key)!r} again")[1]:
+        what = f"send a message to agent {target_of(key)!r} again"
+        if not await transact(self._group, command, 2 * len(listed) + len(data), None, what):
             raise Refused(f"the dead letter of agent {target_of(key)!r} has changed meanwhile")
 
 

@@ -50,7 +50,6 @@ class Cleanup(TaskOwner):
     def __init__(self, shared: SharedState, context: AgentContext) -> None:
         super().__init__(context.group, "agent state cleanup")
         self._shared = shared
-        self._context = context
         self._waiting: dict[str, None] = {}
         self.idle = asyncio.Event()
         """Set while nothing is to be cleaned."""
@@ -203,7 +202,6 @@ class StateSweeper(TaskOwner):
         self._shared = shared
         self._found = found
         self._is_unfinished = is_unfinished
-        self._context = context
         self._next = self._now() + SWEEP_S * (0.5 + context.group.rng.random())
         self._counts = dict.fromkeys(("sweeps", "found"), 0)
         self._swept_revision = 0

@@ -1,0 +1,48 @@
+"""Decodes and changes the rows that the parts of a host keep in the replicated state."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from quorate.core.group.group import Group
+from quorate.core.machine import commands, results
+from quorate.core.machine.records import KvRecord
+
+
+def row_of[R: NamedTuple](kind: type[R], fields: Sequence[Any]) -> R:
+    """Build a named tuple, without the trailing fields that a later release has added."""
+    return kind(*fields[: len(kind._fields)])
+
+
+def same_revision(record: KvRecord, ns: str) -> commands.Command:
+    """Build the comparison that fails if the row was written or deleted after it was read."""
+    return commands.compare(record.key, "mod", "=", record.mod_revision, ns)
+
+
+def still_absent(key: str, ns: str) -> commands.Command:
+    """Build the comparison that fails if the key exists."""
+    return commands.compare(key, "exists", "=", False, ns)
+
+
+def deletion_of(records: Sequence[KvRecord], ns: str) -> commands.Command:
+    """Build the transaction that deletes the rows, unless one changed after it was read."""
+    return commands.txn(
+        [same_revision(record, ns) for record in records],
+        [commands.delete(record.key, ns) for record in records],
+    )
+
+
+async def result_of(
+    group: Group, command: commands.Command, size_bytes: int, timeout: float | None, what: str
+) -> Any:
+    """Propose a command, and return its result. A failure is raised, with `what` as its prefix."""
+    _, _, answer = await group.propose(command, size_bytes, timeout)
+    return results.raise_for(answer, what)
+
+
+async def transact(
+    group: Group, txn: commands.Command, size_bytes: int, timeout: float | None, what: str
+) -> bool:
+    """Propose a transaction like `result_of`, and return whether its comparisons held."""
+    return bool((await result_of(group, txn, size_bytes, timeout, what))[1])
