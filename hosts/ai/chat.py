@@ -934,7 +934,7 @@ class Chat(Agent):
 
         def is_erased(run: str, row: RunRow) -> bool:
             is_answer = run in asked or row.method in self._quorate_answers
-            return is_answer and run not in kept and row.status in OVER
+            return is_answer and run not in kept and row.is_over
 
         await self._delegation.erase_runs(is_erased)
 

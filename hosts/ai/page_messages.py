@@ -13,7 +13,6 @@ from quorate.core.errors import QuorateError
 from quorate.hosts.agents.model.envelope import decode_call
 from quorate.hosts.ai import files
 from quorate.hosts.ai.transcript import DRAFT, PATIENT
-from quorate.hosts.runs.rows import OVER
 from quorate.hosts.runs.watch import find_run
 from quorate.hosts.user_code.value_validation import loaded
 
@@ -45,7 +44,7 @@ class PageMessages:
         for key in keys:
             is_over = len(keys) > MESSAGES_MAX
             with suppress(QuorateError):
-                is_over = find_run(self._group, key.removeprefix(PREFIX))[1].status in OVER
+                is_over = find_run(self._group, key.removeprefix(PREFIX))[1].is_over
             if is_over and key != PREFIX + retriable:
                 await self._state.delete(key, consistency="strong")
         await self._state.put(PREFIX + run, message, consistency="strong")

@@ -22,7 +22,6 @@ from quorate.hosts.runs.child_links import links_of
 from quorate.hosts.runs.replay.tasks import digest
 from quorate.hosts.runs.rows import (
     FOREVER_MS,
-    OVER,
     RUNS,
     RunRow,
     open_run,
@@ -83,7 +82,7 @@ def holder_awaits(machine: Machine, agent: str, id_: str) -> bool:
     """Return whether a run is an exclusive run of an agent, or such a run awaits it."""
     ancestry = [id_]
     while run := stored_run(machine, ancestry[-1]):
-        if run.key == agent_key(agent) and run.status not in OVER:
+        if run.key == agent_key(agent) and not run.is_over:
             return all(
                 any(link.child == child and link.awaited for _, link in links_of(machine, parent))
                 for child, parent in pairwise(ancestry)

@@ -90,7 +90,7 @@ def describe(
     group: Group, id_: str, run: rows.RunRow, status: str, position: Position
 ) -> dict[str, Any]:
     """Return the fields of `Run.describe`, except for `not_undone`."""
-    is_open = run.key and run.status not in rows.OVER
+    is_open = run.key and not run.is_over
     place = place_of(group.machine, id_) if is_open else None
     return {
         "id": id_,
@@ -108,7 +108,7 @@ def describe(
         "parent": run.parent[0] if run.parent else None,
         "children": described_children(group.machine, id_),
         "warning": _warning(group, id_, run),
-        "age": None if run.status in rows.OVER else max(0, group.time.now_ms() - run.at_ms) // 1000,
+        "age": None if run.is_over else max(0, group.time.now_ms() - run.at_ms) // 1000,
         "step": position.step,
         "attempts": position.attempts,
         "last_error": position.last_error,
@@ -116,7 +116,7 @@ def describe(
 
 
 def _warning(group: Group, id_: str, run: rows.RunRow) -> str | None:
-    if run.status not in rows.OVER and group.machine.agent(run.agent) is None:
+    if not run.is_over and group.machine.agent(run.agent) is None:
         return f"agent {run.agent!r} does not exist"
     records = group.machine.kv_rows(rows.step_key(id_, rows.WARNING), rows.STEPS)
     steps = filter(None, (rows.read_step(record.value) for record in records))

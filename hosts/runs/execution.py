@@ -43,7 +43,7 @@ from quorate.hosts.runs.replay.history import labels
 from quorate.hosts.runs.replay.interface import Outcome
 from quorate.hosts.runs.replay.tasks import BlockedOn
 from quorate.hosts.runs.retry_plan import unhandled_failures
-from quorate.hosts.runs.rows import CONTINUE, ENDING, OVER, RUNS, WARNING, RunRow
+from quorate.hosts.runs.rows import CONTINUE, ENDING, RUNS, WARNING, RunRow
 from quorate.hosts.runs.step_runner import StepRunner, with_traceback
 from quorate.hosts.runs.timeline import Active
 from quorate.hosts.runs.watch import suspension_text
@@ -377,7 +377,7 @@ class RunExecution:
     ) -> None:
         """Record the reason if it is new, or if somebody waits for it to be confirmed."""
         journal, run = self.journal, self.journal.run
-        if run.status in OVER or (reason == run.suspended and not journal.was_woken()):
+        if run.is_over or (reason == run.suspended and not journal.was_woken()):
             return
         changed_ms = run.changed_ms if run.suspended else journal.now_ms()
         marked = run._replace(

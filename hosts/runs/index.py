@@ -92,7 +92,7 @@ def _agent_key(entry: str) -> str:
 
 def due_of(machine: Machine, id_: str, run: RunRow) -> int:
     """Return the time at which an open run goes on, or 0."""
-    row = None if run.status in OVER else machine.kv_get(open_key(run.agent, id_), OPEN_RUNS)
+    row = None if run.is_over else machine.kv_get(open_key(run.agent, id_), OPEN_RUNS)
     return 0 if row is None else codec.loads(row.value)
 
 
@@ -256,7 +256,7 @@ class RunIndex:
         if (entry := self._due.pop(id_, None)) is not None:
             self._by_due.remove(entry)
         run = stored_run(machine, id_)
-        if run is None or (run.status in OVER and not self._covers_ended):
+        if run is None or (run.is_over and not self._covers_ended):
             return
         entry, due_ms = entry_of(id_, run), due_of(machine, id_, run)
         waits = False

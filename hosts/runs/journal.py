@@ -27,7 +27,6 @@ from quorate.hosts.runs.rows import (
     BEGUN,
     FAILED,
     FOREVER_MS,
-    OVER,
     PROGRESS,
     RUNS,
     STEP_WARNING,
@@ -301,7 +300,7 @@ class Journal:
         # After a later command of this host, the write has been applied here or never will be.
         while not await self.transact([], [], 0):
             pass
-        return self.run.status in OVER or self.run.retries != retries
+        return self.run.is_over or self.run.retries != retries
 
     async def transact(
         self,

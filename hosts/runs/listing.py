@@ -25,7 +25,7 @@ from quorate.hosts.runs.index import (
     id_of,
     position_of,
 )
-from quorate.hosts.runs.rows import OVER, RUNS, STATUSES, RunRow, read_run, status_of, stored_run
+from quorate.hosts.runs.rows import RUNS, STATUSES, RunRow, read_run, status_of, stored_run
 from quorate.hosts.runs.run import Run, service_of
 from quorate.hosts.runs.run_handle_service import RunHandleService, refresh_positions
 from quorate.hosts.runs.sliced_pages import Slices, read_in_slices
@@ -165,7 +165,7 @@ class Listing:
                     continue
                 id_ = id_of(entry)
                 own = id_, run.agent, run.method, run.error, run.suspended, run.key, FIELD_NAMES
-                own += ("" if run.status in OVER else POSITION_ROOM,)
+                own += ("" if run.is_over else POSITION_ROOM,)
                 fits = budget.take((*own, run.parent, described_children(group.machine, id_)))
                 if fits:
                     found.append(Run(RunHandleService(group, id_)))

@@ -355,7 +355,7 @@ class LocalRuns(Deliveries):
         activation = activation_of(turn)
         journal = Journal(self._bindings, activation, id_)
         run = self._with_declared_key(activation, journal)
-        if run.status in OVER:
+        if run.is_over:
             await self._close(delivery.name, id_)
         elif run.key and id_ not in self._live and self._needs_slot(journal, run):
             await self._hold_back(id_, run)
@@ -429,7 +429,7 @@ class LocalRuns(Deliveries):
         timer.cancel()
         if running.has_continued or running.journal.is_deleted:
             self._look_up(name, id_)
-        elif run.status in OVER:
+        elif run.is_over:
             self._spawn(self._close(name, id_, may_wait=not run.parent), f"close run {id_}")
         else:
             waits = run.suspended and not run.cancelled and not running.journal.was_woken()
@@ -460,7 +460,7 @@ class LocalRuns(Deliveries):
         machine = self._group.machine
         record = machine.kv_get(open_key(name, id_), OPEN_RUNS)
         run = stored_run(machine, id_)
-        if record is not None and (run is None or run.status in OVER):
+        if record is not None and (run is None or run.is_over):
             with suppress(QuorateError):
                 await self._group.propose(closing(machine, record, run), 2000, CALL_S)
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.core.machine import commands
 from quorate.hosts.runs.retention import DELETES_AT_ONCE, RunCollector, indexing, is_indexed
-from quorate.hosts.runs.rows import OVER, RUNS, RunRow, page_of, read_run
+from quorate.hosts.runs.rows import RUNS, RunRow, page_of, read_run
 
 if TYPE_CHECKING:
     from quorate.hosts.runs.replay.history import History
@@ -65,7 +65,7 @@ class IndexingRunCollector(RunCollector):
         missing = [
             indexing(row.key, run)
             for row in page
-            if (run := read_run(row.value)).status in OVER and not is_indexed(machine, row.key, run)
+            if (run := read_run(row.value)).is_over and not is_indexed(machine, row.key, run)
         ]
         if missing and not await self._propose(commands.txn([], missing)):
             return False

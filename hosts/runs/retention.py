@@ -24,7 +24,6 @@ from quorate.hosts.runs.child_links import (
 from quorate.hosts.runs.rows import (
     LINK,
     MAIL,
-    OVER,
     PIECES,
     RUNS,
     STEPS,
@@ -159,7 +158,7 @@ def _part_deletes(machine: Machine, id_: str) -> Iterator[Command]:
 def journal_row_deletion(machine: Machine, row: KvRecord) -> list[Command]:
     """Return the writes that delete a row of a journal, and let a child that it links expire."""
     link = link_of(read_step(row.value)) if row.key.partition("*")[2].startswith(LINK) else None
-    if link and link.child and (child := stored_run(machine, link.child)) and child.status in OVER:
+    if link and link.child and (child := stored_run(machine, link.child)) and child.is_over:
         return [indexing(link.child, child), commands.delete(row.key, STEPS)]
     return [commands.delete(row.key, STEPS)]
 
@@ -239,7 +238,7 @@ class RunCollector(RunCleanup):
         parent = machine.kv_get(run.parent[0], RUNS) if run.parent else None
         if id_ in deleted or (parent is not None and parent.key in deleted):
             return  # the next pass decides
-        if run.status not in OVER:
+        if not run.is_over:
             yield same, [unlist]
         elif listed.key not in (_ended_key(0, id_), _ended_key(run.changed_ms, id_)):
             yield same, [unlist, indexing(id_, run)]  # it was retried, and ended again
@@ -357,7 +356,7 @@ class OrphanedRuns(RunCleanup):
         machine, (agent, id_) = self._group.machine, agent_and_id(listed.key)
         record = machine.kv_get(id_, RUNS)
         run = None if record is None else read_run(record.value)
-        if record is None or run is None or run.status in OVER:
+        if record is None or run is None or run.is_over:
             return await self._propose(closing(machine, listed, run), 1000)
         if not self._group.leads:
             return False
@@ -377,7 +376,7 @@ class OrphanedRuns(RunCleanup):
         if not await self._propose(command, 1000 + len(record.value)):
             return False
         run = stored_run(machine, id_)
-        if run is None or run.status not in OVER:
+        if run is None or not run.is_over:
             return True  # it changed meanwhile, so the next round looks again
         if run == failed:
             self._group.failures.failed("runs", f"run {id_!r} failed", why[1])
@@ -390,5 +389,5 @@ class OrphanedRuns(RunCleanup):
         self._review_from = following or ""
         for row in page:
             run = stored_run(machine, agent_and_id(row.key)[1])
-            if run is None or run.status in OVER:
+            if run is None or run.is_over:
                 await self._propose(closing(machine, row, run), 1000)

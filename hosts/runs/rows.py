@@ -137,6 +137,10 @@ class RunRow(NamedTuple):
     """With `suspended`: whether a live host has the code that it needs, so callers keep waiting."""
 
     @property
+    def is_over(self) -> bool:
+        return self.status in OVER
+
+    @property
     def may_be_orphaned(self) -> bool:
         """Whether it may have failed because its agent stopped, so that nothing was undone."""
         return self.status == "failed" and (self.error or [""])[0] == "AgentNotFound"
@@ -149,7 +153,7 @@ class RunRow(NamedTuple):
     @property
     def etag(self) -> str:
         """Changes when the run ends or is retried, and when a new run gets its ID."""
-        return f"{self.at_ms}-{self.retries}-{'ended' if self.status in OVER else 'open'}"
+        return f"{self.at_ms}-{self.retries}-{'ended' if self.is_over else 'open'}"
 
     def owner(self, id_: str) -> str:
         """Return the `OWNER` of the calls of its present generation."""
@@ -285,7 +289,7 @@ _USUAL_REST: Final = StepRow(0, 0, 0, "")[_USUAL:]
 
 def status_of(run: RunRow, *, waits: bool) -> str:
     """Return the status that users see. `waits`: the time at which the run goes on is ahead."""
-    if run.status in OVER:
+    if run.is_over:
         return run.status
     return "suspended" if run.suspended else "waiting" if waits else "running"
 
@@ -332,7 +336,7 @@ def stored_run(machine: Machine, id_: str) -> RunRow | None:
 def open_run(machine: Machine, id_: str) -> RunRow | None:
     """Return the run, unless it is missing or has ended."""
     run = stored_run(machine, id_)
-    return None if run is None or run.status in OVER else run
+    return None if run is None or run.is_over else run
 
 
 def page_of(machine: Machine, ns: str, start: str, limit: int) -> tuple[list[KvRecord], str | None]:

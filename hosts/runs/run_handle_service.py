@@ -38,7 +38,6 @@ from quorate.hosts.runs.retry_plan import retry_writes, steps_of
 from quorate.hosts.runs.rows import (
     ENDING,
     MAIL,
-    OVER,
     RUNS,
     STEPS,
     UNDO,
@@ -109,7 +108,7 @@ class RunHandleService:
         return fields | {"not_undone": self.not_undone()}
 
     def _position(self, run: RunRow) -> description.Position:
-        if run.status in OVER:
+        if run.is_over:
             return description.Position()
         position, valid_until = self.reported
         if position and self._group.clock.monotonic() < valid_until:
@@ -158,7 +157,7 @@ class RunHandleService:
                 waiting_for(self.id),
             ):
                 _, run = self._find()
-                if run.status in OVER:
+                if run.is_over:
                     return answer_of(group, run)
                 group.check_running()
                 await (
@@ -209,7 +208,7 @@ class RunHandleService:
         def changes(run: RunRow) -> Changes | None:
             if group.machine.kv_get(key, MAIL) is not None:
                 return None
-            if run.status in OVER:
+            if run.is_over:
                 sent = group.machine.kv_rows(f"{self.id}*", MAIL)
                 if _without_details(data) in (_without_details(row.value) for row in sent):
                     return None  # a restarted program repeats it
@@ -249,7 +248,7 @@ class RunHandleService:
 
         def changes(run: RunRow) -> Changes | None:
             self._check_etag(run)
-            if run.status not in OVER:
+            if not run.is_over:
                 return [], opening(self.id, run._replace(cancelled=True), 0)
             names = self.not_undone()
             if run.error is None or not names or is_being_deleted(self._group.machine, self.id):
@@ -345,7 +344,7 @@ class RunHandleService:
         outcome = OutcomeTracker()
         while first and record and record.create_revision == first.create_revision:
             run = read_run(record.value)
-            if run.status not in OVER:
+            if not run.is_over:
                 raise Refused(f"run {self.id!r} has not ended: cancel it, or wait for its end")
             key = open_key(run.agent, self.id)
             if group.machine.kv_get(key, OPEN_RUNS) is None:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.core.coordination.kv import KV
 from quorate.hosts.agents.model.leader_task import LeaderTask
-from quorate.hosts.runs.rows import OVER, RUNS, read_run
+from quorate.hosts.runs.rows import RUNS, read_run
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -74,7 +74,7 @@ class RunPurger(LeaderTask):
         while page := await self._runs.list(agent=name, after=after, limit=PAGE_ROWS):
             successor, ended, after = machine.agent(name), list[str](), page[-1].id
             for row in filter(None, (machine.kv_get(run.id, RUNS) for run in page)):
-                if read_run(row.value).status not in OVER:
+                if not read_run(row.value).is_over:
                     is_done = is_done and successor is not None
                 elif successor is None or row.mod_revision < successor.life:
                     ended.append(row.key)

@@ -27,7 +27,6 @@ from quorate.hosts.runs.rows import (
     FOREVER_MS,
     LINK,
     MAIL,
-    OVER,
     STEPS,
     UNDO,
     RunRow,
@@ -129,7 +128,7 @@ def _delayed_until(group: Group, id_: str, run: RunRow) -> float | None:
 async def _ask_host(group: Group, id_: str, timeout_s: float) -> tuple[str | None, Active | None]:
     """Return the host that answered for an open run, and what it works on."""
     run = find_run(group, id_)[1]
-    agent = None if run.status in OVER else group.machine.agent(run.agent)
+    agent = None if run.is_over else group.machine.agent(run.agent)
     if agent is not None and agent.host:
         with suppress(QuorateError):  # it is unreachable
             found = await group.requests.ask(agent.host, ACTIVE, [id_], min(timeout_s, ASK_MAX_S))
@@ -152,7 +151,7 @@ class _Timeline:
         self, group: Group, run: RunRow, rows: dict[str, StepRow], active: Active | None
     ) -> None:
         self._time, self._rows = group.time, rows
-        self._is_over = run.status in OVER
+        self._is_over = run.is_over
         self._active = None if self._is_over else active
         self._now_ms = group.time.now_ms()
         self._children: dict[str, list[str]] = {}

@@ -26,7 +26,6 @@ from quorate.hosts.agents.model.envelope import error_of
 from quorate.hosts.runs.counters import events_since
 from quorate.hosts.runs.result_metadata import with_note
 from quorate.hosts.runs.rows import (
-    OVER,
     OWN,
     PIECES,
     RUNS,
@@ -213,7 +212,7 @@ class RunWatch(_Follower):
             if self._seen != machine.revision:
                 self._keys, self._seen = deque(self._new_steps()), machine.revision
                 self._rows += len(self._keys)
-            elif run.status in OVER:
+            elif run.is_over:
                 raise StopAsyncIteration
             elif is_reported(run):
                 try:
@@ -272,7 +271,7 @@ class RunPieces(_Follower):
                 last, _, pieces = self._read(found[0])
                 self.cursor = max(self.cursor, last - len(pieces))  # earlier ones were deleted
                 self._row.extend(pieces[self.cursor - last :])
-            elif run.status in OVER:
+            elif run.is_over:
                 raise StopAsyncIteration if run.error is None else error_of(run.error)
             elif is_reported(run):
                 await check_suspension(self._group, self._id)

@@ -525,7 +525,7 @@ class Activation:
         return [
             turn
             for turn in (self.turn, *self.shared_turns)
-            if turn is not None and turn.message.options and STREAM in turn.message.options
+            if turn is not None and turn.message.has_option(STREAM)
         ]
 
     def long_turns(self) -> list[Turn]:
@@ -535,7 +535,7 @@ class Activation:
     def end_streams(self, why: str) -> None:
         """Roll back all `long_turns`. The reader of a stream gets the error after the last item."""
         for turn in self.long_turns():
-            what = "stream" if STREAM in (turn.message.options or ()) else "call"
+            what = "stream" if turn.message.has_option(STREAM) else "call"
             text = f"agent {self.name!r}, {turn.message.method}: {why}; the {what} was rolled back"
             self._stop(turn, Fenced(f"{text}: call again"))
 
@@ -618,7 +618,7 @@ class Activation:
 def strong_turn() -> Turn | None:
     """Return the running turn if its tells and jobs are part of its commit by default."""
     turn = current_turn.get()
-    if turn is None or not turn.can_write or STREAM in (turn.message.options or ()):
+    if turn is None or not turn.can_write or turn.message.has_option(STREAM):
         return None
     activation = activation_of(turn)
     if activation.anonymous:

@@ -96,7 +96,7 @@ def _senders_of(message: Message) -> tuple[str, ...]:
     background, foreground = f"*background {sender.host}", f"*foreground {sender.host}"
     if message.until:
         return (background,)
-    is_plain_ask = deadline_of(message) < math.inf and STREAM not in (message.options or ())
+    is_plain_ask = deadline_of(message) < math.inf and not message.has_option(STREAM)
     return (foreground,) if is_plain_ask else (background, foreground)
 
 
@@ -277,7 +277,7 @@ class Mailbox:
         if self._count() >= self.capacity:  # it keeps its room
             self._overflow_bytes += message.size_bytes()
         self.parked[message] = error
-        if STRANDED not in (message.options or ()):
+        if not message.has_option(STRANDED):
             self._parked_senders |= set(_senders_of(message))
         if deadline_of(message) < math.inf:
             self._plan_notice(message, self._owner.host.now())
@@ -347,7 +347,7 @@ class Mailbox:
         """Return whether other turns keep an ask waiting, as opposed to an agent that hangs."""
         owner = self._owner
         # Background work can wait for a long turn, if a time limit will end that turn.
-        outlasts_turn = owner.turn and owner.turn.until and PATIENT in (message.options or ())
+        outlasts_turn = owner.turn and owner.turn.until and message.has_option(PATIENT)
         return bool(owner.at_gate or owner.last_active > message.came_at or outlasts_turn)
 
     def refusal_of(self, message: Message) -> QuorateError | None:
@@ -370,7 +370,7 @@ class Mailbox:
 
     def _error_for(self, message: Message, refusal: Overloaded) -> QuorateError:
         """Return the error for an ask that admission has refused."""
-        if not message.until and WAIT_S in (message.options or ()):
+        if not message.until and message.has_option(WAIT_S):
             # Its caller seemed to have left. If it has not, it must not resend it out of order.
             return Timeout(str(refusal))
         if self._was_full:
@@ -401,9 +401,7 @@ class Mailbox:
         if self._count() < self.capacity:
             return 0
         self._was_full = True
-        is_exempt = (
-            message.kind == "call" or HELD in (message.options or ()) or _is_follower(message)
-        )
+        is_exempt = message.kind == "call" or message.has_option(HELD) or _is_follower(message)
         if is_limited and not is_exempt and self._count() - self._followers >= self.capacity:
             raise self.refuse(f"mailbox_messages_max is {self.capacity}")
         # An ask of this host would take the same memory if it waited anywhere else.

@@ -85,7 +85,7 @@ class CommitSharing:
         if message.is_stored:
             return not self._owner.degraded
         if self.pending is not None and self.pending.is_for_stored:
-            is_behind = BEHIND in (message.options or ())
+            is_behind = message.has_option(BEHIND)
             if not is_behind or (self.pending.has_effects and not self._is_flooded(message)):
                 return False
         method = self._owner.cls.methods.get(message.method)

@@ -79,7 +79,7 @@ class CallDeadlines:
         reader, id_ = message.origin, message.id
         assert reader is not None
         runs = self._streams.open(activation, message, method, limit_s)
-        if not message.ended and "timeout" not in (message.options or {}):
+        if not message.ended and not message.has_option("timeout"):
             timeout_s = limit_s or NEVER_S
             message.deadline = self._clock() + timeout_s
             self._envelopes.add(reader.host, [wire.TERMS, id_, int(timeout_s * 1000), True])

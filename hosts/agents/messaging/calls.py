@@ -179,7 +179,7 @@ class Calls:
         destination = message.target, message.method
         if destination not in self.breakers.failing or deadline_of(message) == math.inf:
             return None
-        if PATIENT in (message.options or ()):  # a refusal would fail a run for others' timeouts
+        if message.has_option(PATIENT):  # a refusal would fail a run for others' timeouts
             return None
         method = self.method_of(*destination)
         if method is not None and method.shared:  # its calls do not queue, and may be long polls
@@ -295,8 +295,8 @@ class Calls:
             )
         ask.turn = turn
         turn.waits_for[ask.target] = turn.waits_for.get(ask.target, 0) + 1
-        if turn.message.stops and "on_cancel" not in (ask.options or {}):
-            ask.options = {**(ask.options or {}), "on_cancel": "stop"}
+        if turn.message.stops and not ask.has_option("on_cancel"):
+            ask.set_option("on_cancel", "stop")
             ask.stops = True
         if ask.stops:
             turn.on_closed.append(lambda: self.canceller.end_with(turn, ask))
@@ -370,7 +370,7 @@ class Calls:
             self._loop.call_soon(self._promised_tells.clear)
             if self._promised_tells[target] > (capacity := receiver.mailbox.capacity):
                 raise receiver.mailbox.refuse(f"{capacity} more about to arrive")
-        message.options = {**(message.options or {}), HELD: True}
+        message.set_option(HELD, True)
 
     def _release(self, message: OutgoingMessage, error: QuorateError | None) -> None:
         """Send a message that leaves the outbox, or fail it."""
@@ -443,14 +443,13 @@ class Calls:
         if epoch == wire.SENDER_IS_OVER:
             assert message.sender is not None
             _, name, sent_epoch = message.sender
-            options = message.options or {}
             next_epoch = self._next_epochs.get((name, sent_epoch), 0)
             sender = self._live.get(name)
-            if next_epoch or SENDER_HAS_MOVED in options:
+            if next_epoch or message.has_option(SENDER_HAS_MOVED):
                 record = self._directory.peek(name)  # it may have moved again
                 epoch = max(next_epoch, record.epoch if record else 0)
                 message.sender = Sender(self._host_id, name, epoch)
-                message.options = {**options, SENDER_HAS_MOVED: True}
+                message.set_option(SENDER_HAS_MOVED, True)
             # The peer may know of a move before this host does.
             elif sender is None or (sender.epoch, sender.move) != (sent_epoch, BINDING):
                 self.router.end_badly(message.target, message, replaced_error(name, sent_epoch))
@@ -486,7 +485,7 @@ class Calls:
 
     def _fail_unanswered(self, message: OutgoingMessage, why: str, *, is_host_lost: bool) -> None:
         self.forget(message)
-        error = OutcomeUnknown(f"agent {message.target!r}, {message.method}: {why}")
+        error = OutcomeUnknown(f"{message.label}: {why}")
         if is_host_lost:
             vars(error)[HOST_LOST] = True
         message.fail(error)
@@ -508,9 +507,8 @@ class Calls:
             is_host_lost = record is not None and record.host != message.peer
             self._fail_unanswered(message, why, is_host_lost=is_host_lost)
             return
-        what = f"agent {message.target!r}, {message.method}"
         refusal = self.router.full_link_error(message.target, message)
-        message.fail(refusal or self.canceller.late_error(message, what))
+        message.fail(refusal or self.canceller.late_error(message, message.label))
 
     def sweep(self) -> None:
         """Discard old routing information."""
@@ -530,8 +528,9 @@ class Calls:
         self._retries.stop()
         self.guaranteed.stop()
         for message in list(self._pending.values()):
-            what = f"agent {message.target!r}, {message.method}"
-            message.fail(OutcomeUnknown(f"{what}: the host stopped before it was answered"))
+            message.fail(
+                OutcomeUnknown(f"{message.label}: the host stopped before it was answered")
+            )
         self._pending.clear()
         for activation in self._live.values():
             end_asks(activation)

@@ -70,7 +70,7 @@ class CallCanceller:
         elif activation is not None:
             activation.cancel(message, why)
         else:
-            message.fail(Cancelled(f"agent {message.target!r}, {message.method}: {why}"))
+            message.fail(Cancelled(f"{message.label}: {why}"))
         return future
 
     def late_error(self, message: OutgoingMessage, what: str) -> QuorateError:

@@ -416,7 +416,7 @@ class GuaranteedSender(TaskOwner):
             self._queues.send_ahead(*line)
         if (stored := self.stored.get(line)) is not None:
             if self._is_pending(stored[0]):
-                message.options = {**(message.options or {}), BEHIND: list(stored)}
+                message.set_option(BEHIND, list(stored))
             else:
                 del self.stored[line]
 

@@ -102,6 +102,11 @@ class OutgoingMessage(Message):
         """Whether the caller has cancelled, and is waiting to learn the outcome."""
         self.known: ProxyTypeInfo | None = None
 
+    @property
+    def label(self) -> str:
+        """How an error names this call."""
+        return f"agent {self.target!r}, {self.method}"
+
     def take_arguments(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
         """Store the arguments so that the turn shares nothing mutable with the caller.
 
@@ -116,7 +121,7 @@ class OutgoingMessage(Message):
         self.bucket = None
         deadline = self.deadline
         grace_s = deadline + self.timeout_s - now
-        if PATIENT in (self.options or ()) and not self.stopping and grace_s > 0:
+        if self.has_option(PATIENT) and not self.stopping and grace_s > 0:
             # The turn may only just have started, or an extension may be on its way.
             self.caller.put_off(self, grace_s)
             self.deadline = deadline

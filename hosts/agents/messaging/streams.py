@@ -145,7 +145,7 @@ class StreamAsk(OutgoingMessage):
     def _check_complete(self, count: object) -> None:
         if count != self.cursor:
             raise Compacted(
-                f"agent {self.target!r}, {self.method}: the stream had {count} items, but those "
+                f"{self.label}: the stream had {count} items, but those "
                 f"after {self.cursor} are no longer kept"
             )
 

@@ -71,7 +71,7 @@ class CodeSearch(TaskOwner):
         error = None
         method = activation.cls.methods.get(message.method)
         # A durable method starts its run, which can wait for longer than a message.
-        if not (method and method.durable) and NO_CODE not in (message.options or ()):
+        if not (method and method.durable) and not message.has_option(NO_CODE):
             need = _need_of(message)
             if self._unoffered.get((activation.record.kind, need)) != self.parts.hosts.changes:
                 error = activation.cls.lacks(need)
@@ -109,8 +109,8 @@ class CodeSearch(TaskOwner):
                     continue
                 else:
                     mark = STRANDED if need.version > activation.cls.cls.version else NO_CODE
-                if message in mailbox.parked and mark not in (message.options or ()):
-                    message.options = {**(message.options or {}), mark: True}
+                if message in mailbox.parked and not message.has_option(mark):
+                    message.set_option(mark, True)
                     is_changed = True
             if is_changed:
                 mailbox.unpark()

@@ -221,8 +221,7 @@ def of_message(message: Message, sender: Sender, target: str, epoch: int, now: f
     # Hosts share no monotonic clock, so the deadline travels as the time that is left.
     left_ms = max(1, int((message.deadline - now) * 1000))
     if message.until:
-        assert message.options is not None
-        message.options = {**message.options, WAIT_S: message.until - now}
+        message.set_option(WAIT_S, message.until - now)
     return [
         ASK if message.kind == "ask" else TELL,
         message.id,

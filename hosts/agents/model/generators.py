@@ -35,8 +35,9 @@ def in_pieces(
     async def run(agent: Any, *args: Any, **kwargs: Any) -> int:
         turn = current_turn.get()
         assert turn is not None
-        reads = turn.message.options is not None and STREAM in turn.message.options
-        stream = cast(StreamChannel, turn.message.origin) if reads else None
+        stream = (
+            cast(StreamChannel, turn.message.origin) if turn.message.has_option(STREAM) else None
+        )
         count = 0
         async with aclosing(method(agent, *args, **kwargs)) as pieces:
             async for piece in pieces:

@@ -165,6 +165,13 @@ class Message:
         self.work: Work | None = None
         self.on_end: Callable[[BaseException | None], object] | None = None
 
+    def has_option(self, name: str) -> bool:
+        return self.options is not None and name in self.options
+
+    def set_option(self, name: str, value: object) -> None:
+        """Set an option in a copy, because other messages may share the dictionary."""
+        self.options = {**(self.options or {}), name: value}
+
     def set_deadline(self, now: float, timeout_s: float) -> None:
         """Start the clock of a message that was just created or received."""
         self.deadline = now + timeout_s

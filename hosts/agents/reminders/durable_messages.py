@@ -271,7 +271,7 @@ class DurableMessages(Deliveries):
         assert message.options is not None
         name, behind = activation.name, message.options[BEHIND]
         last_key, index = (self._last_key_of(name, behind), 0) if type(behind) is str else behind
-        message.options = {**message.options, BEHIND: [last_key, 0]}
+        message.set_option(BEHIND, [last_key, 0])
         if self._group.applied_index < index:
             return _waiting_turn(self._catch_up)
         queued = self._fill(name, line_of(last_key)) if last_key else ()

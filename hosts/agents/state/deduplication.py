@@ -182,7 +182,7 @@ class StoredResults:
                     f"{method!r}: give each request its own ID"
                 )
             return Answer(codec.decode_marked(loaded(group.machine, answer)), *more[1:2])
-        if IMPLICIT in (message.options or ()):  # the caller did not ask for this limit
+        if message.has_option(IMPLICIT):  # the caller did not ask for this limit
             return None
         kept, sizes, now_ms = self._kept, self._sizes, group.time.now_ms()
         while kept and (kept[0][0] < now_ms or kept[0][1] not in sizes):
