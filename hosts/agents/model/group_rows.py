@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
-from quorate.core.group.group import Group
 from quorate.core.machine import commands, results
-from quorate.core.machine.records import KvRecord
+
+if TYPE_CHECKING:
+    from quorate.core.group.transport import GroupTransport
+    from quorate.core.machine.records import KvRecord
 
 
-def row_of[R: NamedTuple](kind: type[R], fields: Sequence[Any]) -> R:
+def row_of[R: tuple[Any, ...]](kind: type[R], fields: Sequence[Any]) -> R:
     """Build a named tuple, without the trailing fields that a later release has added."""
-    return kind(*fields[: len(kind._fields)])
+    named: Any = kind
+    return named(*fields[: len(named._fields)])
 
 
 def same_revision(record: KvRecord, ns: str) -> commands.Command:
@@ -34,7 +37,11 @@ def deletion_of(records: Sequence[KvRecord], ns: str) -> commands.Command:
 
 
 async def result_of(
-    group: Group, command: commands.Command, size_bytes: int, timeout: float | None, what: str
+    group: GroupTransport,
+    command: commands.Command,
+    size_bytes: int,
+    timeout: float | None,
+    what: str,
 ) -> Any:
     """Propose a command, and return its result. A failure is raised, with `what` as its prefix."""
     _, _, answer = await group.propose(command, size_bytes, timeout)
@@ -42,7 +49,7 @@ async def result_of(
 
 
 async def transact(
-    group: Group, txn: commands.Command, size_bytes: int, timeout: float | None, what: str
+    group: GroupTransport, txn: commands.Command, size_bytes: int, timeout: float | None, what: str
 ) -> bool:
     """Propose a transaction like `result_of`, and return whether its comparisons held."""
     return bool((await result_of(group, txn, size_bytes, timeout, what))[1])

@@ -168,7 +168,7 @@ class Message:
     def has_option(self, name: str) -> bool:
         return self.options is not None and name in self.options
 
-    def set_option(self, name: str, value: object) -> None:
+    def set_option(self, name: str, value: Any) -> None:
         """Set an option in a copy, because other messages may share the dictionary."""
         self.options = {**(self.options or {}), name: value}
 

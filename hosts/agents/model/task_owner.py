@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from quorate.core.group.group import Group
 from quorate.core.group.task_set import TaskSet
 from quorate.core.system.tasks import retrieve_error
 
+if TYPE_CHECKING:
+    from quorate.core.group.group import Group
+    from quorate.core.group.transport import GroupTransport
 
-class TaskOwner:
+
+class TaskOwner[G: GroupTransport = Group]:
     """Cancels its tasks, which are called `name`, when the host stops."""
 
     _stopped = False
 
-    def __init__(self, group: Group, name: str) -> None:
+    def __init__(self, group: G, name: str) -> None:
         self._group = group
         self._now = group.clock.monotonic
         self._tasks = TaskSet(group.own_loop, name)

@@ -51,7 +51,7 @@ class _Holding:
         self.links: dict[str, asyncio.Task[None]] = {}
 
 
-class OwnerLeases(TaskOwner):
+class OwnerLeases(TaskOwner[GroupTransport]):
     """The owner leases of one host or client."""
 
     def __init__(self, group: GroupTransport, host_id: str, ttl_s: float = OWNER_LEASE_S) -> None:
