@@ -64,10 +64,7 @@ class Directory:
 
     def lookup(self, name: str) -> AgentRecord | None:
         """Return the record of a live agent, or None."""
-        record = self._cache.get(name)
-        if record is not None:
-            return record
-        return self._load(name)
+        return self._cache.get(name) or self._load(name)
 
     def _load(self, name: str) -> AgentRecord | None:
         self._misses += 1

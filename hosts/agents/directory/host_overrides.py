@@ -35,11 +35,12 @@ async def store(group: Group, host: str, change: Mapping[str, Any], timeout_s: f
     """Store overrides, or delete those that are None or False. Raises `Unavailable`."""
     kv = KV(group, NAMESPACE)
     for at, (name, value) in enumerate(change.items()):
+        key = f"{PREFIX}{host}/{name}"
         with OutcomeTracker(may_be_applied=at > 0):
             if value is None or value is False:
-                await kv.delete(f"{PREFIX}{host}/{name}", timeout=timeout_s / len(change))
+                await kv.delete(key, timeout=timeout_s / len(change))
             else:
-                await kv.put(f"{PREFIX}{host}/{name}", value, timeout=timeout_s / len(change))
+                await kv.put(key, value, timeout=timeout_s / len(change))
 
 
 async def prune(group: Group, members: Collection[str], timeout_s: float) -> None:

@@ -67,9 +67,10 @@ def read_row(data: bytes) -> HostRow | None:
         return None
     known = cast("dict[str, Any]", plain)
     fields = {name: known[name] for name in HostRow._fields if name in known}
-    if not set(HostRow._fields) - set(HostRow._field_defaults) <= set(fields):
+    try:
+        return HostRow(**fields)
+    except TypeError:  # a field without a default is missing
         return None
-    return HostRow(**fields)
 
 
 def missing_class(rows: Iterable[HostRow], record: AgentRecord) -> str:
@@ -77,21 +78,16 @@ def missing_class(rows: Iterable[HostRow], record: AgentRecord) -> str:
     kind = record.kind
     newest = max((row.classes.get(kind, 0) for row in rows), default=0)
     if not newest:
-        return f"no host has the class {kind!r}. {class_remedy(kind)}"
+        return (
+            f"no host has the class {kind!r}. Register it on a host. If it was renamed or moved, "
+            f"add former_kinds = ({kind!r},) to the new class"
+        )
     if newest < (needed := needed_version(record)):
         return (
             f"no host has version {needed} of the class {kind!r}; the newest is {newest}. "
             f"Register the class with version = {needed} or higher on a host"
         )
     return ""
-
-
-def class_remedy(kind: str) -> str:
-    """Return the advice for a class that no host has."""
-    return (
-        "Register it on a host. If it was renamed or moved, add "
-        f"former_kinds = ({kind!r},) to the new class"
-    )
 
 
 def needed_version(record: AgentRecord) -> int:

@@ -8,6 +8,7 @@ are long while other work waits.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -96,6 +97,11 @@ class HealthMonitor:
 
     # --- sampling ---------------------------------------------------------------------------------
 
+    @property
+    def _recent_lag_s(self) -> float:
+        """The longest lag of the event loop in this pass and the one before."""
+        return max(self._lag_s, self._lag_before_s)
+
     def on_beat(self, now: float) -> None:
         """Check one slice of the agents. Called five times a second."""
         lag_s = max(0.0, now - self._beat_at - BEAT_S) if self._beat_at else 0.0
@@ -152,7 +158,7 @@ class HealthMonitor:
         sample = HealthSample(
             at=now,
             late=now < self._late_until,
-            lag_s=max(self._lag_s, self._lag_before_s),
+            lag_s=self._recent_lag_s,
             turns=activation.turns + activation.shared_started,
             queued=len(activation.queue),
             running_s=running_s,
@@ -178,7 +184,7 @@ class HealthMonitor:
         seen.busy_s = busy_s
         meter = activation.meter
         if meter is None:
-            if at_most >= CPU_HIGH_RATIO and max(self._lag_s, self._lag_before_s) >= LAG_HIGH_S:
+            if at_most >= CPU_HIGH_RATIO and self._recent_lag_s >= LAG_HIGH_S:
                 activation.meter = CpuMeter(self._now)
                 seen.used_s = 0.0
             return 0.0
@@ -269,12 +275,9 @@ class HealthMonitor:
             self.restarts.restart(activation, f"{action.finding}: {action.text}", repair)
 
     def _clean_up(self, activation: Activation) -> None:
-        if "on_cleanup" not in activation.cls.overrides:
-            return
-        try:
-            activation.post(lambda agent: agent.on_cleanup(), label="on_cleanup")
-        except QuorateError:
-            return  # the agent is leaving
+        if "on_cleanup" in activation.cls.overrides:
+            with suppress(QuorateError):  # the agent is leaving
+                activation.post(lambda agent: agent.on_cleanup(), label="on_cleanup")
 
     # --- reporting --------------------------------------------------------------------------------
 
@@ -299,7 +302,7 @@ class HealthMonitor:
     def statistics(self) -> dict[str, Any]:
         return {
             "watched": len(self._seen),
-            "loop_lag_s": round(max(self._lag_s, self._lag_before_s), 4),
+            "loop_lag_s": round(self._recent_lag_s, 4),
             **totals(self._counts),
             **self.copies.statistics(),
         }

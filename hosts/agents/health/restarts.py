@@ -247,8 +247,7 @@ class Restarts(TaskOwner):
 
     def check(self, name: str) -> None:
         """Raise `Fenced` while the agent waits for its restart, so that its messages wait too."""
-        found = self._waiting.get(name)
-        if found is not None:
+        if found := self._waiting.get(name):
             raise Fenced(f"agent {name!r} is about to restart: {found[1]}")
 
     def repair_of(self, activation: Activation) -> Work | None:
@@ -259,8 +258,9 @@ class Restarts(TaskOwner):
         """Record a successful activation. Earlier restarts still count until their window ends."""
         self.context.error_log.succeeded(_activating(activation.name))
         if self._repairs or self._transient_failures:
-            self._repairs.pop((activation.name, activation.life), None)
-            self._transient_failures.pop((activation.name, activation.life), None)
+            life = (activation.name, activation.life)
+            self._repairs.pop(life, None)
+            self._transient_failures.pop(life, None)
 
     # --- marking as failed ------------------------------------------------------------------------
 

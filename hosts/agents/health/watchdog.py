@@ -218,12 +218,10 @@ class Watchdog:
 
 def _turn_of(innermost: FrameType) -> tuple[str, str]:
     """(agent, method) of the turn that a frame is part of."""
-    frame: FrameType | None = innermost
-    while frame is not None:
+    for frame, _ in traceback.walk_stack(innermost):
         if frame.f_code is _TURN:
             known = frame.f_locals
             return str(known["activation"].name), str(known["message"].method)
-        frame = frame.f_back
     return "", ""
 
 

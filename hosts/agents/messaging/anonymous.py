@@ -101,12 +101,9 @@ class AnonymousAgents:
 
     def _tie(self, name: str) -> None:
         """End the agent together with the current turn, or else with the current task."""
-        turn = current_turn.get()
-        if turn is not None:
+        if turn := current_turn.get():
             turn.on_closed.append(lambda: self.end(name))
-            return
-        task = asyncio.current_task()
-        if task is not None:
+        elif task := asyncio.current_task():
             task.add_done_callback(lambda _: self.end(name))
 
     def end(self, name: str) -> None:

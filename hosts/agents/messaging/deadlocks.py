@@ -24,7 +24,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple
+
+import msgspec
 
 from quorate.core.calls.retry import backoff_s
 from quorate.core.errors import CircularAsk
@@ -65,6 +67,17 @@ class _TurnProbes(NamedTuple):
     turn: Turn
 
 
+class _Probe(msgspec.Struct):
+    """The fields that a probe from another host must have."""
+
+    id: int
+    at: str
+    host: str
+    agent: str
+    path: Annotated[list[str], msgspec.Meta(min_length=1, max_length=PATH_NAMES_MAX)]
+    askers: Annotated[list[str], msgspec.Meta(min_length=1)]
+
+
 class DeadlockDetector:
     """The deadlock detector of one host. `check` is called a few times a second."""
 
@@ -99,12 +112,10 @@ class DeadlockDetector:
             before = self._probed.get(activation.name)
             if now - turn.started_at < SUSPECT_S or (before and now - before.at < AGAIN_S):
                 continue
-            if any(_waits(message) for message in activation.queue):
+            if any(map(_waits, activation.queue)):
                 self._begin(activation, turn, now)
-        if self._probed:
-            self._probed = {n: one for n, one in self._probed.items() if now - one.at < KEPT_S}
-        if self._passed:
-            self._passed = {key: at for key, at in self._passed.items() if now - at < KEPT_S}
+        self._probed = {n: one for n, one in self._probed.items() if now - one.at < KEPT_S}
+        self._passed = {key: at for key, at in self._passed.items() if now - at < KEPT_S}
 
     def _be_alert(self, names: Iterable[str]) -> None:
         until = self._now() + ALERT_S
@@ -128,7 +139,7 @@ class DeadlockDetector:
                 wait_s = backoff_s(before.probes, ALERT_CHECK_S, AGAIN_S)
                 if now - before.at < wait_s:
                     continue
-            if any(_waits(message) for message in activation.queue):
+            if any(map(_waits, activation.queue)):
                 self._begin(activation, turn, now)
         self._is_checking = False
         if self._alert:
@@ -169,31 +180,21 @@ class DeadlockDetector:
 
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
         """Handle a probe from another host. Raises `ProtocolError` if it is malformed."""
-        path, askers = message.get("path"), message.get("askers")
-        strings = [message.get(name) for name in ("at", "host", "agent")]
-        if (
-            not isinstance(path, list)
-            or not isinstance(askers, list)
-            or not askers
-            or not all(
-                isinstance(name, str)
-                for name in (*cast("list[Any]", path), *cast("list[Any]", askers), *strings)
-            )
-            or not isinstance(message.get("id"), int)
-            or not 0 < len(cast("list[Any]", path)) <= PATH_NAMES_MAX
-        ):
-            raise ProtocolError(f"host {peer!r} sent a malformed probe")
+        try:
+            msgspec.convert(message, _Probe)
+        except msgspec.ValidationError:
+            raise ProtocolError(f"host {peer!r} sent a malformed probe") from None
         self._arriving.append(message)
         self._follow()
 
     def _arrive(self, probe: dict[str, Any]) -> None:
         """Handle a probe at an agent that the last agent on its path waits for."""
-        at, path = str(probe["at"]), cast("list[str]", probe["path"])
+        at, path = probe["at"], probe["path"]
         activation = self._live.get(at)
         if activation is None:
             return
         turns, queued = _working_for(activation, path[-1])
-        askers = cast("list[str]", probe["askers"])
+        askers = probe["askers"]
         is_shared = bool(queued) and all(map(activation.may_overtake, queued))
         if queued:
             name = NO_ASKER if is_shared else path[-1]
@@ -204,7 +205,7 @@ class DeadlockDetector:
             if is_shared or (queued and askers[0] == path[-1]):
                 self._break(activation, probe)
             return
-        key = (str(probe["host"]), int(probe["id"]), str(probe["agent"]), at)
+        key = (probe["host"], probe["id"], probe["agent"], at)
         if key in self._passed or not turns:
             return
         self._passed[key] = self._now()
@@ -214,7 +215,7 @@ class DeadlockDetector:
 
     def _break(self, activation: Activation, probe: dict[str, Any]) -> None:
         """Start or fail the chosen ask, after a probe returned from that ask's sender."""
-        begun, path = self._probed.get(activation.name), cast("list[str]", probe["path"])
+        begun, path = self._probed.get(activation.name), probe["path"]
         if (
             begun is None
             or probe["host"] != self._host_id

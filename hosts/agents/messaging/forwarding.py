@@ -27,10 +27,6 @@ class ForwardingEntry:
 class ForwardingTable(dict[str, ForwardingEntry]):
     """The forwarding entries of entry host, by the name of the agent."""
 
-    def put(self, name: str, host: str, epoch: int, former_epoch: int, until: float) -> None:
-        """Record that the agent moved to `host` under this epoch."""
-        self[name] = ForwardingEntry(host, epoch, former_epoch, until)
-
     def of_message(self, name: str, epoch: int, present_epoch: int) -> ForwardingEntry | None:
         """Return the entry for a message that was sent under `epoch`.
 

@@ -381,7 +381,7 @@ class Inbox:
     def hand_on(self, former: AgentRecord, record: AgentRecord, messages: list[Message]) -> None:
         """Forward these messages, and any later ones, in order to the agent's new host."""
         until = self._clock() + FORWARD_S
-        self.forwards.put(record.name, record.host, record.epoch, former.epoch, until)
+        self.forwards[record.name] = ForwardingEntry(record.host, record.epoch, former.epoch, until)
         for message in messages:
             self._hand_on(record.name, record.host, record.epoch, message)
         self.answer_flushes(record.name)

@@ -88,6 +88,8 @@ class MigrationSource(TaskOwner):
 
     def __post_init__(self) -> None:
         super().__init__(self.context.group, "move")
+        self._directory = self.parts.directory
+        self._live = self.parts.activations.live
         self._moving: dict[str, str] = {}
         """Name -> target host, for agents that are paused for a move."""
         self.on_step: Callable[[str, str], None] = lambda name, step: None
@@ -126,17 +128,17 @@ class MigrationSource(TaskOwner):
         until = self._now() + self._group.seconds(timeout)
         is_fresh = False
         while True:
-            record = self.parts.directory.lookup(name)
+            record = self._directory.lookup(name)
             if not is_fresh and (life or record is None or record.host == to):  # it may be stale
                 is_fresh = True
                 await self._group.read_point("linearizable", self._left_s(until))
-                record = self.parts.directory.lookup(name)
+                record = self._directory.lookup(name)
             if record is None:
                 raise AgentNotFound(f"agent {name!r} does not exist")
             if life not in (0, record.life):
                 raise Refused(f"agent {name!r} was stopped and started again; nothing was done")
             await self._find_host(record, to, until)
-            if record.host == to and self.parts.directory.runs(record):
+            if record.host == to and self._directory.runs(record):
                 return Location(to, record.epoch, "active")
             left_s = until - self._now()
             if left_s <= 0:
@@ -148,8 +150,8 @@ class MigrationSource(TaskOwner):
                 if location := await self._by(until, name, work):
                     return location
                 continue
-            if not self.parts.directory.runs(record):
-                await self.parts.directory.wait(name, min(until, self._now() + 0.2))
+            if not self._directory.runs(record):
+                await self._wait_for_change(name, until, 0.2)
                 continue
             order = [name, to, strategy, int(left_s * 1000)]
             if life or not interrupts:
@@ -157,7 +159,7 @@ class MigrationSource(TaskOwner):
             answer: Any = await self._group.requests.ask(record.host, MOVE, order, left_s)
             if answer is not None:
                 return Location(str(answer[0]), int(answer[1]), "active")
-            await self.parts.directory.wait(name, min(until, self._now() + AGAIN_S))
+            await self._wait_for_change(name, until, AGAIN_S)
 
     async def _by(self, until: float, name: str, work: Coroutine[Any, Any, Any]) -> Location | None:
         """Wait for a move until the caller's deadline. An unknown binding is still resolved
@@ -169,13 +171,17 @@ class MigrationSource(TaskOwner):
             raise OutcomeUnknown(f"agent {name!r}: the outcome of the move is not known yet")
         return task.result()
 
+    async def _wait_for_change(self, name: str, until: float, wait_max_s: float) -> None:
+        await self._directory.wait(name, min(until, self._now() + wait_max_s))
+
     def _on_move(self, peer: str, args: list[Any], reply: Reply) -> None:
         name, to, strategy, left_ms, *options = args
-        interrupts, life = options[:1] != [False], options[1] if options[1:] else 0
+        interrupts = options[:1] != [False]
+        life = options[1] if options[1:] else 0
         until = self._now() + int(left_ms) / 1000
 
         async def work() -> Any:
-            record = self.parts.directory.lookup(str(name))
+            record = self._directory.lookup(str(name))
             if (
                 record is None
                 or life not in (0, record.life)
@@ -222,10 +228,10 @@ class MigrationSource(TaskOwner):
         await gate.wait_finished(name, steps_until)
         self._check_steps(name, interrupts=interrupts)
         row = await self._find_host(record, to, until)
-        activation = self.parts.activations.live.get(name)
+        activation = self._live.get(name)
         if activation is not None and activation.status is Status.STARTING:
             await asyncio.wait([activation.brought_up], timeout=self._left_s(until))
-            activation = self.parts.activations.live.get(name)
+            activation = self._live.get(name)
             if activation is not None and activation.status is Status.STARTING:
                 raise Timeout(
                     f"agent {name!r} was not moved: its activation did not finish in time"
@@ -233,12 +239,12 @@ class MigrationSource(TaskOwner):
         how = strategy or self.parts.classes.find(record.kind).cls.migration
         if activation is not None:
             await wait_streams(activation, streams_until)
-            activation = self.parts.activations.live.get(name)
-        current = self.parts.directory.lookup(name)
+            activation = self._live.get(name)
+        current = self._directory.lookup(name)
         if name in self._moving or current is None or current.epoch != record.epoch:
             if not interrupts:  # rebalancing gives way
                 raise Refused(f"agent {name!r} is being moved already")
-            await self.parts.directory.wait(name, min(until, self._now() + AGAIN_S))
+            await self._wait_for_change(name, until, AGAIN_S)
             return None
         self.on_step(name, "asked")
         self._moving[name] = to
@@ -291,7 +297,7 @@ class MigrationSource(TaskOwner):
             comes = to == self.context.host_id or self.context.is_up(to)
             if not comes or self._now() >= max_wait:
                 break
-            await self.parts.directory.wait(record.name, min(max_wait, self._now() + AGAIN_S))
+            await self._wait_for_change(record.name, max_wait, AGAIN_S)
             self.check_hosts()
         if row is None:
             raise NotFound(
@@ -341,7 +347,7 @@ class MigrationSource(TaskOwner):
                 )
             except Refused:  # the epoch changed: the move happened, or the agent died
                 await asyncio.sleep(0)
-                now = self.parts.directory.lookup(record.name)
+                now = self._directory.lookup(record.name)
                 if now is not None and now.host == row.id:
                     return now
                 break  # it may have been on the target meanwhile
@@ -359,7 +365,7 @@ class MigrationSource(TaskOwner):
         name = record.name
         self._counts["stayed"] += 1
         self._moving.pop(name, None)
-        if activation is not None and self.parts.activations.live.get(name) is activation:
+        if activation is not None and self._live.get(name) is activation:
             activation.advance_move(NO_MOVE)
         self.inbox.answer_flushes(name)
         self._spawn_quietly(self._tell_forget(to, name, record.life))

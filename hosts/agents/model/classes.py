@@ -271,9 +271,13 @@ class Classes:
         self._add_pools(found)
         self._by_kind.update(dict.fromkeys(found.kinds, found))
         self._by_class[cls] = found
-        self.slow.update(name for name, method in found.methods.items() if method.timeout_s)
-        self.renamed.update(name for name, one in found.methods.items() if one.former_names)
-        self.checked.update(name for name, one in found.methods.items() if one.signature)
+        for name, method in found.methods.items():
+            if method.timeout_s:
+                self.slow.add(name)
+            if method.former_names:
+                self.renamed.add(name)
+            if method.signature:
+                self.checked.add(name)
         self.checked.update(self.renamed)
         self._by_path[f"{cls.__module__}:{cls.__qualname__}"] = found
         if self.listener is not None:
@@ -314,22 +318,18 @@ class Classes:
 
     def find(self, kind: str) -> AgentClass:
         """Return the class of a kind. Raises `UnknownClass`."""
-        found = self._by_kind.get(kind)
-        if found is None:
-            known = ", ".join(sorted({one.kind for one in self.all()} - {BUILT_IN})) or "none"
-            raise UnknownClass(
-                f"no class {kind!r} is registered on this host (registered: {known}): call "
-                "host.agents.register(...) there"
-            )
-        return found
+        if found := self._by_kind.get(kind):
+            return found
+        known = ", ".join(sorted({one.kind for one in self.all()} - {BUILT_IN})) or "none"
+        raise UnknownClass(
+            f"no class {kind!r} is registered on this host (registered: {known}): "
+            "call host.agents.register(...) there"
+        )
 
     def of(self, wanted: type[AgentHooks] | str) -> AgentClass:
         """Resolve a class, a kind or "module:Class", registering the class if necessary."""
-        if isinstance(wanted, str):
-            found = self._by_kind.get(wanted)
-            if found is None and ":" in wanted:
-                return self.register(wanted)
-            return found or self.find(wanted)
+        if isinstance(wanted, str) and (wanted in self._by_kind or ":" not in wanted):
+            return self.find(wanted)
         return self.register(wanted)
 
     def loaded(self, wanted: type[AgentHooks] | str) -> AgentClass | None:

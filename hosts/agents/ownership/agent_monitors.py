@@ -43,8 +43,7 @@ class DownNotices(Deliveries):
         if came:
             self._load_again(came)
         for watcher, seq, _, _ in downs:
-            record = self._group.machine.agent(watcher)
-            if record is not None and self._this_host.placed_here(record):
+            if self._local_record(watcher):
                 self.schedule.add(watcher, seq, AT_ONCE_MS)
                 self._check_soon()
 

@@ -29,15 +29,12 @@ async def owners_of(owner: Any, leases: OwnerLeases, until: float) -> tuple[str,
 
     Raises `UsageError`, `LimitExceeded`, `OwnerDead`, `Unavailable`.
     """
-    found: dict[str, None] = {}
     wanted = list(_each(owner))
     if len(wanted) > AGENT_OWNERS_MAX:
         raise LimitExceeded(
             f"{len(wanted)} owners were given; an agent can have at most {AGENT_OWNERS_MAX}"
         )
-    for one in wanted:
-        found[await _named(one, leases, until)] = None
-    return tuple(found)
+    return tuple({await _named(one, leases, until): None for one in wanted})
 
 
 def _each(owner: Any) -> Iterable[Any]:

@@ -122,8 +122,7 @@ class Monitors:
         await self._group.read_point("linearizable", self._group.timeout_s)
         if monitor.life or monitor.done:
             return
-        record = self._group.machine.agent(monitor.name)
-        if record is not None:
+        if record := self._group.machine.agent(monitor.name):
             monitor.life = record.life
         else:
             monitor.end(NOT_FOUND)
@@ -167,4 +166,4 @@ class Monitors:
         self._by_name.clear()
 
     def __len__(self) -> int:
-        return sum(len(monitors) for monitors in self._by_name.values())
+        return sum(map(len, self._by_name.values()))

@@ -51,6 +51,9 @@ class Report(NamedTuple):
     """When it was received, by this host's monotonic clock."""
 
 
+_NO_REPORT: Final = Report(Load(), 0.0, 0.0, 0, 0.0)
+
+
 @dataclass(eq=False, repr=False)
 class LoadMeter:
     """The load of all hosts. Reports go to all members. `on_notification()` signals any change."""
@@ -156,11 +159,10 @@ class LoadMeter:
 
     def report(self, host: str) -> Report | None:
         """Return a host's last report with its age, or None if it has sent none."""
-        found = self._reports.get(host)
-        if found is None:
-            return None
-        age_s = max(0.0, self._now() - found.at_s)
-        return found._replace(load=found.load._replace(age_s=age_s))
+        if found := self._reports.get(host):
+            age_s = max(0.0, self._now() - found.at_s)
+            return found._replace(load=found.load._replace(age_s=age_s))
+        return None
 
     def load(self, host: str) -> Load | None:
         """Return a host's load, or None if it is unknown."""
@@ -175,15 +177,14 @@ class LoadMeter:
         return {"memory_mb": float(math.floor(found.memory_mb)), "cpu": float(found.cores)}
 
     def statistics(self) -> dict[str, Any]:
-        own = self._reports.get(self.context.host_id)
+        own = self._reports.get(self.context.host_id, _NO_REPORT)
         now = self._now()
-        known = sum(now - report.at_s < STALE_S for report in self._reports.values())
         return {
-            "cpu_ratio": 0.0 if own is None else round(own.load.cpu, 3),
-            "memory_ratio": 0.0 if own is None else round(own.load.memory, 3),
+            "cpu_ratio": round(own.load.cpu, 3),
+            "memory_ratio": round(own.load.memory, 3),
             "lag_s": round(self._lag_s, 4),
-            "process_mb": 0.0 if own is None else round(own.process_mb, 1),
-            "hosts_known": known,
+            "process_mb": round(own.process_mb, 1),
+            "hosts_known": sum(now - report.at_s < STALE_S for report in self._reports.values()),
             **totals(self._counts),
         }
 

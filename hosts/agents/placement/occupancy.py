@@ -7,6 +7,7 @@ Demands with resources or a spread group are read once, and then updated with ea
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 
@@ -61,7 +62,7 @@ class Occupancy:
         self._known: dict[Requirements, Requirements] = {}
         """Interns equal demands."""
         self._pending: dict[str, _Pending] = {}
-        self._pending_on: dict[int, int] = {}
+        self._pending_on: Counter[int] = Counter()
         self._reader = NO_TIMER
         self._read_after = ""
         self.complete = False
@@ -126,17 +127,15 @@ class Occupancy:
         if len(self._pending) >= PENDING_MAX_CHOICES:
             self.forget(next(iter(self._pending)))
         self._pending[name] = _Pending(lease, demand, self._now() + PENDING_S)
-        self._pending_on[lease] = self._pending_on.get(lease, 0) + 1
+        self._pending_on[lease] += 1
         self.counts.take(lease, demand)
 
     def forget(self, name: str) -> None:
         """Stop counting a pending placement, because it was applied or abandoned."""
         pending = self._pending.pop(name, None)
         if pending is not None:
-            left = self._pending_on[pending.lease] - 1
-            if left:
-                self._pending_on[pending.lease] = left
-            else:
+            self._pending_on[pending.lease] -= 1
+            if not self._pending_on[pending.lease]:
                 del self._pending_on[pending.lease]
             self.counts.give(pending.lease, pending.demand)
 
@@ -157,9 +156,8 @@ class Occupancy:
         if at == self._counted_at and leases == self._leases:
             return self.counts
         self._leases = leases
-        pending = self._pending_on
         self.counts.agents = {
-            lease: machine.agents_on_count(lease) + pending.get(lease, 0) for lease in leases
+            lease: machine.agents_on_count(lease) + self._pending_on[lease] for lease in leases
         }
         self._counted_at = at
         return self.counts

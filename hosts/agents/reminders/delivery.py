@@ -95,6 +95,11 @@ class Deliveries(TaskOwner):
     def _binding(self, name: str) -> AgentRecord | None:
         return self._group.machine.agent(name)
 
+    def _local_record(self, name: str) -> AgentRecord | None:
+        """Return the record of an agent that is placed on this host."""
+        record = self._group.machine.agent(name)
+        return record if record and self._this_host.placed_here(record) else None
+
     def _retry_of(self, delivery: Delivery, error: BaseException) -> Retry | None:
         """Return the policy for this error. None: the work has no attempts, and is never dead."""
         return None
@@ -107,10 +112,13 @@ class Deliveries(TaskOwner):
         work = self._work_of(delivery)
         return crashes.guard(activation, work, f"the {self.what}", suspect=delivery.suspect)
 
+    def _is_stored(self, delivery: Delivery) -> bool:
+        """Return whether the replicated state still has the work, with the same due time."""
+        return self._due(delivery.name, delivery.key) == delivery.due_ms
+
     def _may_start(self, delivery: Delivery) -> bool:
         """Return whether the turn of an attempt is still to do the work."""
-        has = self.schedule.has(delivery)
-        return has and self._due(delivery.name, delivery.key) == delivery.due_ms
+        return self.schedule.has(delivery) and self._is_stored(delivery)
 
     def _enqueue(self, delivery: Delivery, activation: Activation, message: Message) -> int:
         """Put an attempt into the mailbox, and return how many may be there. Raises `Fenced`."""
@@ -219,11 +227,10 @@ class Deliveries(TaskOwner):
 
     def _load(self, name: str) -> None:
         """Load an agent's stored work if the agent is on this host."""
-        record = self._group.machine.agent(name)
-        if record is None or not self._this_host.placed_here(record):
-            self.schedule.drop(name)
-        else:
+        if record := self._local_record(name):
             self.schedule.set(name, self._standing(record))
+        else:
+            self.schedule.drop(name)
 
     def _plan(self) -> None:
         group, at_ms = self._group, self.schedule.next_at_ms()
@@ -339,10 +346,10 @@ class Deliveries(TaskOwner):
         self._queue.ended(delivery.name)
         delivery.message = None
         if delivery.guard is not None:
-            if self._due(delivery.name, delivery.key) != delivery.due_ms:
+            if not self._is_stored(delivery):
                 delivery.guard.finish()
             delivery.guard.pause()
-        if delivery.failures and self._due(delivery.name, delivery.key) != delivery.due_ms:
+        if delivery.failures and not self._is_stored(delivery):
             self._spawn(
                 failure_counts.delete(self._group, self._count_key(delivery)), "failure count"
             )

@@ -10,6 +10,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
+from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
@@ -64,7 +65,7 @@ class DueQueue:
     def __init__(self) -> None:
         self._rows: dict[str, dict[Key, Delivery]] = {}
         self._heap: list[tuple[int, int, Delivery]] = []
-        self._number = 0
+        self._numbers = count()
         self._count = 0
 
     def __contains__(self, name: str) -> bool:
@@ -119,8 +120,7 @@ class DueQueue:
 
     def drop(self, name: str) -> None:
         """Remove all deliveries of an agent that is no longer on this host."""
-        rows = self._rows.pop(name, None)
-        if rows is not None:
+        if rows := self._rows.pop(name, None):
             self._count -= len(rows)
             self._tidy()
 
@@ -162,8 +162,7 @@ class DueQueue:
     # --- the heap ---------------------------------------------------------------------------------
 
     def _push(self, delivery: Delivery) -> None:
-        self._number += 1
-        heapq.heappush(self._heap, (delivery.at_ms, self._number, delivery))
+        heapq.heappush(self._heap, (delivery.at_ms, next(self._numbers), delivery))
 
     def _drop_stale(self) -> None:
         heap = self._heap

@@ -7,7 +7,7 @@ earlier when the agent turns out to be busy with its own code.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from itertools import takewhile
 from typing import Final
@@ -28,7 +28,7 @@ class FairQueue:
     def __init__(self) -> None:
         self.running = 0
         self._due: dict[str, deque[Delivery]] = {}
-        self._running: dict[str, int] = {}
+        self._running: Counter[str] = Counter()
         self._limits: dict[str, int] = {}
         """Agent with running deliveries -> how many it may have."""
         self._slots: dict[str, float] = {}
@@ -75,7 +75,7 @@ class FairQueue:
         self._limits[name] = limit
         if name not in self._running:
             self._slots[name] = now
-        self._running[name] = self._running.get(name, 0) + 1
+        self._running[name] += 1
         self.running += 1
 
     def ended(self, name: str) -> None:
