@@ -94,7 +94,8 @@ class RunExecution:
         self.ended_as = ""
         """The status with which this execution has ended the run, if it has."""
         self._context = activation.host.context
-        self._now = self._context.group.clock.monotonic
+        self._group = self._context.group
+        self._now = self._group.clock.monotonic
         self._on_over, self._known_patches = on_over, known_patches
         self._left = False
         self._replayed_rows = len(journal.steps)
@@ -245,7 +246,7 @@ class RunExecution:
             self._known_patches,
         )
         executor.sequencer = body.sequencer
-        body.record_plain_calls(self._context.group.machine, self._context.group)
+        body.record_plain_calls(self._group.machine, self._group)
         if live is not None:
             body.calls.children = self._work.children
             self._work.children.moved_to = body.calls.moved_to
@@ -253,7 +254,7 @@ class RunExecution:
                 await self._work.children.resume_started()
             body.events = partial(self._open_events, copy_context())
         around = working(activation, f"{run.method} run", run.carried, self.id)
-        token = begin_background(self._context.group.rng, None, intercept)
+        token = begin_background(self._group.rng, None, intercept)
         ended = body.start(activation.agent, around)
         end_background(token)
         self.on_notification()
@@ -274,7 +275,7 @@ class RunExecution:
 
     def _open_events(self, context: Context) -> EventChannel:
         if self._events is None:
-            self._events = EventChannel(self._context.group.machine, self.journal, context)
+            self._events = EventChannel(self._group.machine, self.journal, context)
         return self._events
 
     async def _is_code_elsewhere(self, run: RunRow) -> bool:
@@ -327,7 +328,7 @@ class RunExecution:
         journal, failure = self.journal, run.error
         assert failure is not None
         undos = {} if body is None else body.undos
-        if steps_to_undo(journal, undos) or open_children(self._context.group.machine, self.id):
+        if steps_to_undo(journal, undos) or open_children(self._group.machine, self.id):
             if journal.run.error is None:
                 await self._keep(run)
             await self._work.children.cancel_all()
@@ -343,7 +344,7 @@ class RunExecution:
         await self.journal.keep(RUNS, self.id, run.encode())
         if run.error is not None and not had_failed and not _was_cancelled(run):
             text = f"run {self.id!r} ({run.method} of agent {run.agent!r}) failed"
-            self._context.group.failures.failed("runs", text, self._error or run.error[1])
+            self._group.failures.failed("runs", text, self._error or run.error[1])
 
     async def _end(self, status: str, **fields: Any) -> None:
         row = self._ended_row(status, **fields)
@@ -369,7 +370,7 @@ class RunExecution:
             )
 
     async def _continue(self) -> None:
-        await start_next_generation(self._context.group.machine, self.journal)
+        await start_next_generation(self._group.machine, self.journal)
         self.has_continued = True
 
     async def _suspend(
@@ -386,7 +387,7 @@ class RunExecution:
         if await journal.replace_run(marked) and reason != run.suspended and not awaits_move:
             self._context.on_problem(suspension_text(self.id, marked))
             if bug is not None:  # only this log has tracebacks
-                self._context.group.failures.write("runs", f"run {self.id!r} is suspended", bug)
+                self._group.failures.write("runs", f"run {self.id!r} is suspended", bug)
 
     # --- from outside -----------------------------------------------------------------------------
 

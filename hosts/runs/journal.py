@@ -64,7 +64,7 @@ class Journal:
         self._activation = activation
         self._group = activation.host.context.group
         self._machine = self._group.machine
-        self._time = activation.host.context.group.time
+        self._time = self._group.time
         self.id = id_
         self._recording = f"recording the runs of agent {activation.name!r}"
         self.steps: dict[str, StepRow] = {}
@@ -262,7 +262,7 @@ class Journal:
     async def _commit(
         self, writes: Callable[[bytes], Writes], large: bytes = b"", may_give_up: bool = False
     ) -> bytes:
-        activation, error_log = self._activation, self._activation.host.context.error_log
+        activation, error_log = self._activation, self._group.error_log
         reference, retries = b"", self._decoded[1].retries
         while activation.alive:
             epoch, rows = activation.epoch, None
@@ -316,7 +316,7 @@ class Journal:
         if not self._activation.holds:
             await self._activation.wait_holds()
             return False
-        activation, error_log = self._activation, self._activation.host.context.error_log
+        activation, error_log = self._activation, self._group.error_log
         try:
             command = commands.txn(compares, writes)
             size_bytes += 500 * len(writes)

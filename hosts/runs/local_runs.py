@@ -270,11 +270,10 @@ class LocalRuns(Deliveries):
                 messages.setdefault(key.partition("*")[0], []).append(key)
         for key in woken:
             name, id_ = agent_and_id(key)
-            running = self._live.get(id_)
-            if running is not None:
+            if running := self._live.get(id_):
                 running.on_notification(dict.fromkeys(messages.pop(id_, ())))
-                continue
-            self._look_up(name, id_)
+            else:
+                self._look_up(name, id_)
 
     def on_snapshot_installed(self) -> None:
         super().on_snapshot_installed()
@@ -446,8 +445,8 @@ class LocalRuns(Deliveries):
     def _look_up(self, name: str, id_: str) -> None:
         """Schedule an unloaded run for the time that the Raft group stores."""
         self.schedule.remove(name, id_)
-        record, due_ms = self._group.machine.agent(name), self._due(name, id_)
-        if record is not None and due_ms is not None and self._this_host.placed_here(record):
+        due_ms = self._due(name, id_)
+        if due_ms is not None and self._local_record(name):
             self.schedule.add(name, id_, due_ms)
             self._check_soon()
 
