@@ -9,6 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections.abc import Iterator
 from heapq import heappop, heappush, merge
+from operator import itemgetter
 from typing import Any, Final
 
 from quorate.core.group.group import Group
@@ -67,7 +68,7 @@ class GroupIndex:
                 self._start = page[-1].key + "\0"
                 return
             self._unread, self._start = self._unread[1:], ""
-        self.line = dict(sorted(self.line.items(), key=lambda one: one[1]))
+        self.line = dict(sorted(self.line.items(), key=itemgetter(1)))
 
     # --- events -----------------------------------------------------------------------------------
 

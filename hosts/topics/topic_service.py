@@ -12,6 +12,7 @@ from quorate.consistency.store.receipts import Receipt
 from quorate.core.calls.retry import OutcomeTracker, Retry
 from quorate.core.coordination.kv import KV
 from quorate.core.machine.patterns import Pattern
+from quorate.core.system.clock import countdown
 from quorate.hosts.agents.model.topic_messages import check_word
 from quorate.hosts.topics import dead_letters, rows
 from quorate.hosts.topics.declarations import read_handler
@@ -131,8 +132,7 @@ class TopicService:
 
     async def forget(self, topic: TopicRef, timeout: float | None, listener: str) -> bool:
         self._use(topic)
-        now = self._group.clock.monotonic
-        until = now() + self._group.seconds(timeout)
+        left = countdown(self._group.clock, self._group.seconds(timeout))
         machine = await self._group.read_point("linearizable", timeout)
         gone: list[str] = []
         of_groups = (rows.CLAIM, rows.DEAD, rows.COPY, rows.IDLE, rows.MISSED, rows.GROUP)
@@ -142,7 +142,7 @@ class TopicService:
         kv = KV(self._group, rows.NAMESPACE)
         for at, prefix in enumerate(gone):
             with OutcomeTracker(may_be_applied=at > 0):
-                await kv.delete_prefix(prefix, timeout=max(0.0, until - now()))
+                await kv.delete_prefix(prefix, timeout=left())
         return bool(gone)
 
     async def purge(self, topic: TopicRef, timeout: float | None) -> int:
