@@ -471,9 +471,7 @@ class Queue(Generic[V]):
                     view = await workers.take_by_hand(self.name, ttl_s, wait=wait)
             if view is None:
                 raise StopAsyncIteration
-            if is_reference(view["data"]):
-                view = await _load_taken(self._ref, view)
-            return Job[V](self._ref, view).taken_with(view["token"])
+            return await _taken_job(self._ref, view)
 
         return _JobIterator(take)
 
@@ -654,14 +652,16 @@ async def declare_for_http(queue: Queue[V], timeout_s: float) -> None:
     await queue._declare_rules(timeout_s)  # pyright: ignore[reportPrivateUsage]
 
 
-async def _load_taken(ref: QueueRef, view: View) -> View:
-    """Load the large value of a job that was just taken. Hand the job back if that fails."""
+async def _taken_job(ref: QueueRef, view: View) -> Job[Any]:
+    """Return a job that was just taken. Hand it back if its large value cannot be loaded."""
     try:
-        return await ref.wait_for_value(view)
+        if is_reference(view["data"]):
+            view = await ref.wait_for_value(view)
     except BaseException:
         ref.jobs.workers.on_settled(ref.name, view["id"], view["token"], "release")
         ref.jobs.workers.hand_back(ref.name, [view])
         raise
+    return Job[Any](ref, view).taken_with(view["token"])
 
 
 async def take_for_http(
@@ -680,9 +680,7 @@ async def take_for_http(
     if not wait and not (await queue.describe())["depth"]:
         return None
     view = await ref.jobs.workers.take_for_other(ref.name, ttl_s, confirm=confirm, wait=wait)
-    if view is not None and is_reference(view["data"]):
-        view = await _load_taken(ref, view)
-    return None if view is None else Job[V](ref, view).taken_with(view["token"])
+    return None if view is None else await _taken_job(ref, view)
 
 
 async def purge_for_http(

@@ -19,7 +19,7 @@ from quorate.core.group.signals import Signal
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.queue import TURN_S, Waiter
 from quorate.core.structures.dicts import drop_oldest
-from quorate.core.system.clock import Timer
+from quorate.core.system.clock import NO_TIMER, Timer
 from quorate.core.wire.relay import RELAY
 from quorate.hosts.queues.worker_messages import Report, Turn, View
 from quorate.hosts.queues.writes import Writes
@@ -40,12 +40,11 @@ class _Turn:
     asked: tuple[str, int, int]
     future: asyncio.Future[Turn]
     mark: Any = None
-    timer: Timer | None = None
+    timer: Timer = NO_TIMER
 
     def stop_timer(self) -> None:
-        if self.timer is not None:
-            self.timer.cancel()
-            self.timer = None
+        self.timer.cancel()
+        self.timer = NO_TIMER
 
 
 class Waits:
@@ -122,7 +121,7 @@ class Waits:
             turn.future.set_result(job_commands.FIRST)
         elif wait_s is None:
             turn.stop_timer()
-        elif turn.timer is None or mark != turn.mark:
+        elif turn.timer is NO_TIMER or mark != turn.mark:
             turn.stop_timer()
             turn.mark = mark
             turn.timer = self._group.scheduler.call_later(wait_s, lambda: self._on_overdue(turn))

@@ -57,6 +57,7 @@ class Writes:
 
     def __init__(self, group: Group) -> None:
         self._group = group
+        self._now_ms = group.time.now_ms
         self.host = f"{group.host_id}/{group.requests.run_id}"
         """Names this host in standing takes. It changes with each start."""
         self.reported: Counter[str] = Counter()
@@ -85,7 +86,7 @@ class Writes:
         fills: bool,
     ) -> tuple[Sequence[int], Sequence[int]]:
         """Add jobs. Return the positions of those that had no room, and of those that exist."""
-        command = job_commands.put(queue, self._group.time.now_ms(), jobs, declared, fills=fills)
+        command = job_commands.put(queue, self._now_ms(), jobs, declared, fills=fills)
         size_bytes = _size_of_command(declared) + sum(map(size_of_job, jobs))
         uploads = [data for _, data, _ in jobs if data.startswith(MAGIC)]
         answer = await self._send(left_s, command, size_bytes, uploads)
@@ -94,7 +95,7 @@ class Writes:
 
     async def deliver(self, left_s: float, queue: str, jobs: Sequence[NewJob]) -> None:
         """Move jobs from the outbox into the queue, as far as it has room."""
-        command = job_commands.deliver(queue, self._group.time.now_ms(), jobs)
+        command = job_commands.deliver(queue, self._now_ms(), jobs)
         await self._propose(left_s, command)
 
     async def exchange(
@@ -102,7 +103,7 @@ class Writes:
     ) -> tuple[Sequence[int], Sequence[str]]:
         """Return the positions of the reports that came too late, and the IDs of the jobs taken."""
         host = self.host if take and take.accepts_offers else ""
-        command = job_commands.exchange(queue, self._group.time.now_ms(), reports, take, host)
+        command = job_commands.exchange(queue, self._now_ms(), reports, take, host)
         size_bytes = _size_of_command(take.declared if take else None) + sum(map(size_of, reports))
         large = {
             at: payload
@@ -125,7 +126,7 @@ class Writes:
 
     def post(self, queue: str, reports: Sequence[Report], take: Take) -> None:
         """Send an `exchange` ahead of all later commands, and ignore its outcome."""
-        command = job_commands.exchange(queue, self._group.time.now_ms(), reports, take)
+        command = job_commands.exchange(queue, self._now_ms(), reports, take)
         with suppress(QuorateError):
             sent = self._group.submitter.submit_nowait(command, len(codec.dumps(command)), CALL_S)
             answer = cast("asyncio.Future[object]", sent.waiter)
@@ -135,23 +136,23 @@ class Writes:
         self, left_s: float, queue: str, id_: str, request_id: str, revision: int
     ) -> str:
         """Requeue a failed job. Return "", or the status that forbids it."""
-        command = job_commands.retry(queue, self._group.time.now_ms(), id_, request_id, revision)
+        command = job_commands.retry(queue, self._now_ms(), id_, request_id, revision)
         return (await self._propose(left_s, command, what=f"job {id_!r}"))[1]
 
     async def cancel(self, left_s: float, queue: str, id_: str, revision: int) -> None:
-        command = job_commands.cancel(queue, self._group.time.now_ms(), id_, revision)
+        command = job_commands.cancel(queue, self._now_ms(), id_, revision)
         await self._propose(left_s, command, what=f"job {id_!r}")
 
     async def purge(
         self, left_s: float, queue: str, statuses: Sequence[str], after: Cursor, *, delete: bool
     ) -> tuple[int, Cursor | None]:
         """Delete a page of jobs. Return their number, and the cursor of the next page."""
-        command = job_commands.purge(queue, self._group.time.now_ms(), statuses, after, delete)
+        command = job_commands.purge(queue, self._now_ms(), statuses, after, delete)
         _, deleted, cursor = await self._propose(left_s, command)
         return deleted, cursor
 
     def figures(self, queue: str) -> dict[str, Any]:
-        return self._group.machine.jobs.figures(queue, self._group.time.now_ms())
+        return self._group.machine.jobs.figures(queue, self._now_ms())
 
     # --- the leader's work ------------------------------------------------------------------------
 
@@ -164,11 +165,11 @@ class Writes:
     def is_due(self) -> bool:
         """Return whether `sweep` has work."""
         due_ms = self._group.machine.jobs.due_ms()
-        return due_ms is not None and due_ms <= self._group.time.now_ms()
+        return due_ms is not None and due_ms <= self._now_ms()
 
     async def sweep(self, left_s: float) -> None:
         """End a batch of delays, and delete a batch of the jobs whose time is over."""
-        await self._propose(left_s, job_commands.sweep(self._group.time.now_ms()))
+        await self._propose(left_s, job_commands.sweep(self._now_ms()))
 
     def takes(self) -> Iterator[tuple[Running, JobRow]]:
         """Iterate over the running jobs. The state may change between the steps."""
@@ -178,4 +179,4 @@ class Writes:
 
     async def expire(self, left_s: float, takes: Sequence[Running]) -> None:
         """Count the attempts, and mark the other jobs of the same processes as shared."""
-        await self._propose(left_s, job_commands.expire_takes(self._group.time.now_ms(), takes))
+        await self._propose(left_s, job_commands.expire_takes(self._now_ms(), takes))
