@@ -121,6 +121,9 @@ class AgentService:
             return KnownClass(methods, starts, kind, partial(encode_start, kind, start))
         return KnownClass(methods) if any(method.signature for method in methods.values()) else None
 
+    def _left_s(self, until: float) -> float:
+        return max(0.0, until - self._now())
+
     def dead_letters(self, name: str | None) -> builtins.list[DeadLetter]:
         return oldest_first(self._read_letters(name), name)
 
@@ -154,7 +157,7 @@ class AgentService:
         ).to_plain()
         place_until = 0.0
         if (place_within := start["place_within"]) is not None:
-            await self.group.read_time_ms(max(0.0, until - self._now()))
+            await self.group.read_time_ms(self._left_s(until))
             place_until = self.group.time.now_ms() / 1000 + place_within
         spec = Spec(version, args, demand, start["partition"] or "", place_until)
         data, meta_data = spec.encoded(), encode_meta(meta)
@@ -201,7 +204,7 @@ class AgentService:
                 with OutcomeTracker(may_be_applied=on_conflict == "replace"):
                     await self._started(record, until)
 
-        left_s = max(0.0, until - self._now())
+        left_s = self._left_s(until)
         await once.again(attempt, timeout=left_s, request_id=request, retry=retry)
 
     async def _class_now(self, cls: type[AgentHooks] | str, until: float) -> tuple[str, int, bool]:
@@ -300,7 +303,7 @@ class AgentService:
             if record is None:  # it may have been started elsewhere a moment ago
                 await self.remote.catch_up(until)
                 record = self._directory.lookup(name)
-            left_s = max(0.0, until - self._now())
+            left_s = self._left_s(until)
             once = None if request is None else (f"agent\0{name}\0stop", request, None)
             died = await self._bindings.stop(
                 name, life=life, reason=reason[:REASON_CHARS_MAX], timeout=left_s, once=once
@@ -332,7 +335,7 @@ class AgentService:
             newest = await self.group.once.first(thing, request, newest, until - self._now())
         after, stopped = "", 0
         while page := self.list(text, "", AgentFilter(), after, STOP_PAGE_AGENTS):
-            left_s = max(0.0, until - self._now())
+            left_s = self._left_s(until)
             old = [one.name for one in page if request is None or one.life <= newest]
             work = [self.stop(name, reason, timeout=left_s) for name in old]
             with OutcomeTracker(may_be_applied=stopped > 0 or len(work) > 1):
@@ -352,7 +355,7 @@ class AgentService:
             if is_failed := record.status == "failed":
                 if last_pause(self.group, record):  # its callers wait for it, as for a new agent
                     await self.group.propose(end_pause(record.life), 64, left_s)
-                await self._bindings.restart(record, max(0.0, until - self._now()))
+                await self._bindings.restart(record, self._left_s(until))
             return is_failed
 
         return await self.group.once.again(attempt, **change)
@@ -434,9 +437,12 @@ class AgentService:
     def list(
         self, pattern: str | None, prefix: str, wanted: AgentFilter, after: str, limit: int | None
     ) -> AgentPages:
-        def read(after: str, limit: int) -> Page[AgentInfo]:
+        def candidates(after: str, limit: int) -> tuple[list[AgentRecord], int]:
             size = limit if wanted.is_empty else listing.SCAN_AGENTS
-            records = self.group.machine.agents(prefix, pattern=pattern, limit=size, after=after)
+            return self.group.machine.agents(prefix, pattern=pattern, limit=size, after=after), size
+
+        def read(after: str, limit: int) -> Page[AgentInfo]:
+            records, size = candidates(after, limit)
             rows, more = cut(
                 (one for one in records if wanted.is_empty or wanted.matches(self._info(one))),
                 limit,
@@ -451,9 +457,8 @@ class AgentService:
         async def scan(after: str, limit: int) -> Page[AgentInfo]:
             """Read a page, once the dormant agents of a host that has gone have a new one."""
             if wanted.status != "recovering" and self._directory.has_ended_leases():
-                machine, anywhere = self.group.machine, wanted._replace(host=None, status=None)
-                size = limit if wanted.is_empty else listing.SCAN_AGENTS
-                records = machine.agents(prefix, pattern=pattern, limit=size, after=after)
+                anywhere = wanted._replace(host=None, status=None)
+                records, _ = candidates(after, limit)
                 names = [record.name for record in records if anywhere.matches(self._info(record))]
                 await self._directory.wait_placed(names, self._until(None))
             return read(after, limit)

@@ -291,7 +291,8 @@ def evaluate(found: Findings) -> dict[str, Any]:
     if not blind:
         problems = [*_of_the_group(found), *_of_the_absent(found), *_of_links(found)]
         for host, report in sorted(found.reports.items()):
-            problems += [*_of_host(found, host, report), *_of_certificates(host, report)]
+            problems += _of_host(found, host, report)
+            problems += _of_certificates(host, report)
             problems += _of_token_files(host, report)
             problems += _of_persistent_errors(host, report)
         problems += _of_stores(found)

@@ -135,15 +135,13 @@ class PartitionView:
         if not self._away:
             return "whole"
         if len(self._away) == len(self._links.to):
-            voters = self._links.voters
-            alone = voters == (self._host,)
-            return "majority_side" if alone else "isolated"
+            return "majority_side" if self._links.voters == (self._host,) else "isolated"
         return "majority_side" if self._reaches_quorum() else "minority"
 
     def _reaches_quorum(self) -> bool:
         voters = self._links.voters
         reached = sum(voter == self._host or voter not in self._away for voter in voters)
-        return reached >= len(voters) // 2 + 1
+        return reached > len(voters) // 2
 
     def status(self) -> PartitionStatus:
         """Return the confirmed state, ignoring pending changes."""
@@ -173,7 +171,10 @@ def links_of(
     reachability: Mapping[str, Mapping[str, object]], members: list[str], voters: tuple[str, ...]
 ) -> Links:
     """Convert the result of `Mesh.reachability` for the other members."""
-    to = {m: bool(reachability.get(m, {}).get("connected")) for m in members}
-    back = {m: bool(reachability.get(m, {}).get("inbound")) for m in members}
-    back |= {m: is_heard(reachability.get(m, {})) for m in members if not to[m]}
+    links = {member: reachability.get(member, {}) for member in members}
+    to = {member: bool(link.get("connected")) for member, link in links.items()}
+    back = {
+        member: bool(link.get("inbound")) if to[member] else is_heard(link)
+        for member, link in links.items()
+    }
     return Links(to, back, voters)

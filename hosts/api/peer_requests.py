@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.core.calls.pagination import PageBudget
@@ -174,9 +175,8 @@ class AgentRpc(TaskOwner):
             found["keys"], found["more"] = values, len(names) > len(values)
             found["statistics"] = activation.state.statistics()
 
-        activation.post(read_state, label="inspect", done=lambda error: resolve(ended, error))
-        error = await ended
-        if error is not None:
+        activation.post(read_state, label="inspect", done=partial(resolve, ended))
+        if (error := await ended) is not None:
             raise as_agent_error(error)
         return found
 
@@ -247,7 +247,8 @@ class AgentRpc(TaskOwner):
 
     async def hear_host(self, host: str, kind: str, version: int, until: float) -> None:
         """Give a member that has just started, or just registered a class, time to announce it."""
-        context, row = self.context, self.parts.hosts.get(host)
+        context = self.context
+        row = self.parts.hosts.get(host)
         if host not in context.members():
             return
         connects_until = min(self._now() + CONNECT_S, (self._now() + until) / 2)

@@ -22,6 +22,7 @@ from quorate.core.errors import (
     UnknownClass,
     UsageError,
 )
+from quorate.core.group.group import Group
 from quorate.core.overload_errors import is_plain_timeout
 from quorate.hosts.agents.model import failed_starts
 from quorate.hosts.agents.model.classes import BUILT_IN
@@ -36,7 +37,6 @@ from quorate.hosts.api.start_plans import START_S, Blueprint, KindOf
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
-    from quorate.hosts.agents.model.context import AgentContext
     from quorate.hosts.agents.reminders.timers import Timer
 
 STRATEGIES: Final = ("one_for_one", "one_for_all", "rest_for_one")
@@ -111,18 +111,16 @@ class Keeper(Agent):
         return {f"{self.name}/{name}": words for name, words in self.args["children"]}
 
     def _mine(self, name: str) -> AgentRecord | None:
-        record = self._activation.host.context.group.machine.agent(name)
+        record = self._group.machine.agent(name)
         return record if record is not None and f"agent:{self.name}" in record.owners else None
 
     @property
-    def _context(self) -> AgentContext:
-        return self._activation.host.context
+    def _group(self) -> Group:
+        return self._activation.host.context.group
 
     def _is_lost(self, name: str) -> bool:
         record = self._mine(name)
-        return record is not None and failed_starts.is_lost_start(
-            self._context.group.machine, record
-        )
+        return record is not None and failed_starts.is_lost_start(self._group.machine, record)
 
     async def on_start(self) -> None:
         """Start the children. If a host is lost, `_check_children` continues within the budget."""
@@ -173,7 +171,7 @@ class Keeper(Agent):
             await self.state.put("lives", lives)
         if waiting != before:
             await self.state.put(WAITING, {name: list(one) for name, one in waiting.items()})
-            now_ms = self._context.group.time.now_ms()
+            now_ms = self._group.time.now_ms()
             for due_ms in {one.due_ms for name, one in waiting.items() if one != before.get(name)}:
                 if 0 < due_ms - now_ms < CHECK_SOON_MAX_S * 1000:
                     self.timer(self._check_children, after=(due_ms - now_ms + DUE_MARGIN_MS) / 1000)
@@ -189,11 +187,11 @@ class Keeper(Agent):
         return record is not None and record.life == life and record.status != "failed"
 
     def _due_ms(self, wait_s: float) -> int:
-        return self._context.group.time.now_ms() + max(1, int(wait_s * 1000))
+        return self._group.time.now_ms() + max(1, int(wait_s * 1000))
 
     def _backoff_s(self, failures: int) -> float:
         _, first_s, max_s = self.args.get("retry") or (0, RETRY.delay, RETRY.delay_max)
-        return backoff_s(failures, first_s, max_s, self._context.group.rng.random())
+        return backoff_s(failures, first_s, max_s, self._group.rng.random())
 
     async def _count_deaths(self, lives: dict[str, int], waiting: dict[str, _Restart]) -> None:
         names = list(self._plan())
@@ -217,17 +215,17 @@ class Keeper(Agent):
                 waiting[name] = counted._replace(life=record.life)
 
     async def _restart(self, lives: dict[str, int], waiting: dict[str, _Restart]) -> None:
-        failed = partial(self._context.error_log.failed, is_pending=lambda: self._activation.alive)
+        failed = partial(self._group.error_log.failed, is_pending=lambda: self._activation.alive)
         try:
             errors = await self._start_missing(lives, waiting)
         except Unavailable as error:  # an old child could not be stopped
             return failed(f"the supervisor {self.name!r}", error)
-        self._context.error_log.succeeded(f"the supervisor {self.name!r}")
+        self._group.error_log.succeeded(f"the supervisor {self.name!r}")
         for name, error in errors.items():
             failed(f"the start of agent {name!r}", error)
             waiting[name] = await self._after_failure(name, error, waiting.get(name, _Restart()))
         for name in waiting.keys() & lives.keys():
-            self._context.error_log.succeeded(f"the start of agent {name!r}")
+            self._group.error_log.succeeded(f"the start of agent {name!r}")
             del waiting[name]
         return None
 
@@ -237,7 +235,7 @@ class Keeper(Agent):
             return False
         record = self._mine(name)
         hangs = is_plain_timeout(error) and record is not None and record.status == "starting"
-        return not (hangs and self._context.group.quorum_reachable)
+        return not (hangs and self._group.quorum_reachable)
 
     async def _after_failure(self, name: str, error: QuorateError, last: _Restart) -> _Restart:
         """Apply the retry policy to a failed start. Raises `_GiveUp`."""
@@ -246,14 +244,9 @@ class Keeper(Agent):
         if "size" in self.args or self._was_not_run(name, error):  # a pool has no budget
             wait_s = wait_s or failed_starts.NOT_RUN_WAIT_S
         is_lost = kind == "host_lost"
-        if is_lost and record and has_survived(self._context.group.machine, record.lease):
+        if is_lost and record and has_survived(self._group.machine, record.lease):
             return last._replace(life=record.life)
-        if (
-            is_lost
-            and last.losses
-            and record
-            and not has_begun(self._context.group.machine, record)
-        ):
+        if is_lost and last.losses and record and not has_begun(self._group.machine, record):
             return last._replace(life=record.life)  # it was still waiting for other suspects
         if wait_s is not None:
             return last._replace(due_ms=self._due_ms(wait_s))
@@ -272,7 +265,7 @@ class Keeper(Agent):
         """Count a restart, and return the number of restarts in the window. Raises `_GiveUp`."""
         if "size" in self.args:
             return 0
-        now, (most, window_s) = self._context.group.time.now_ms() / 1000, self.args["budget"]
+        now, (most, window_s) = self._group.time.now_ms() / 1000, self.args["budget"]
         times = [at for at in await self.state.get("restarts", default=[]) if at > now - window_s]
         if len(times) >= most:
             raise _GiveUp(f"gave up after {most} restarts in {window_s:g} s: {why:.300}")
@@ -308,7 +301,7 @@ class Keeper(Agent):
         for name in missing:
             try:
                 due_ms = max(waiting.get(name, _Restart()).due_ms, self._not_before_ms.get(name, 0))
-                if due_ms <= self._context.group.time.now_ms():
+                if due_ms <= self._group.time.now_ms():
                     await start(name)
             except QuorateError as error:
                 errors[name] = error
