@@ -527,7 +527,8 @@ class Activations:
 
 def _keeps_nothing_in_memory(activation: Activation) -> bool:
     """Return whether the agent could not tell that it was passivated."""
-    cls, hooks = activation.cls.cls, activation.cls.overrides
+    cls = activation.cls.cls
+    hooks = activation.cls.overrides
     if cls.__init__ is not object.__init__ or hooks - {"on_start", "on_reminder", "on_down"}:
         return False
     has_attributes = object.__getstate__(activation.agent) != {"_activation": activation}

@@ -44,7 +44,8 @@ class CpuMeter:
                 if raised is None:
                     wanted = work.send(sent)
                 else:
-                    error, raised = raised, None
+                    error = raised
+                    raised = None
                     wanted = work.throw(error)
             except StopIteration as end:
                 return end.value

@@ -37,7 +37,8 @@ class Isolation[T]:
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, started: Collection[T]) -> None:
-        self._loop, self._started = loop, started
+        self._loop = loop
+        self._started = started
         self.running: dict[T, float] = {}
         """The admitted pieces, each with the time for which it keeps others waiting."""
         self._waiting: list[_Waiter[T]] = []
@@ -70,7 +71,8 @@ class Isolation[T]:
         """Admit the pieces whose wait is over, and set the timer for the next one."""
         self.stop()
         while self._waiting:
-            first, now = self._waiting[0], self._loop.time()
+            first = self._waiting[0]
+            now = self._loop.time()
             if not first.admitted.done():
                 at = first.since + GATHER_S
                 if self.running or self._started:
@@ -79,7 +81,8 @@ class Isolation[T]:
                 if now < at:
                     self._timer = self._loop.call_later(max(at - now, 0.001), self.admit_next)
                     return
-                self.running[first.piece], self._admitted_at = first.wait_max_s, now
+                self.running[first.piece] = first.wait_max_s
+                self._admitted_at = now
                 first.admitted.set_result(None)
             heapq.heappop(self._waiting)
 

@@ -83,7 +83,9 @@ class Crashes:
     """The suspect work of one host."""
 
     def __init__(self, context: AgentContext, bindings: Bindings, lease: HostLease) -> None:
-        self.context, self.bindings, self.lease = context, bindings, lease
+        self.context = context
+        self.bindings = bindings
+        self.lease = lease
         self.started: dict[Guard, None] = {}
         """The guards that are between `start` and the end of an attempt."""
         self.isolation = Isolation[Guard](context.loop, self.started)
@@ -132,7 +134,8 @@ class Crashes:
         """Look for the records of a new activation, and return the guard of its hooks, if any."""
         if activation.anonymous or activation.degraded:
             return None
-        machine, is_taken = self.context.group.machine, activation.name in self._taken
+        machine = self.context.group.machine
+        is_taken = activation.name in self._taken
         if is_supervised_start(machine, activation.record):
             self.recorded_under = activation.record.lease  # its binding records the start
         if follows_lost_start(machine, activation.name, activation.record):
@@ -182,7 +185,8 @@ class Crashes:
         guard = self.guard(activation, f"resent {id_}", "the message", suspect=True)
         assert guard is not None
         now = self.context.group.clock.monotonic
-        left_s, turn.until = turn.until and turn.until - now(), 0.0
+        left_s = turn.until and turn.until - now()
+        turn.until = 0.0
         try:
             await guard.admit()
             turn.until = left_s and now() + left_s
@@ -247,7 +251,10 @@ class Guard:
     """One piece of suspect work. Each attempt calls `admit`, `start`, and `pause` or `finish`."""
 
     def __init__(self, crashes: Crashes, activation: Activation, key: str, what: str) -> None:
-        self._crashes, self._activation, self._key, self._what = crashes, activation, key, what
+        self._crashes = crashes
+        self._activation = activation
+        self._key = key
+        self._what = what
         self._group = crashes.context.group
         self._crashes_max = activation.cls.cls.crashes_max
         self.kind = "agent"
@@ -267,7 +274,8 @@ class Guard:
         row = machine.kv_get(self._key, CRASHES)
         if row is None:
             return CrashRecord(self._activation.name, self._activation.life), 0
-        record, given_up = read_record(row.value), machine.kv_get(GIVEN_UP, CRASHES)
+        record = read_record(row.value)
+        given_up = machine.kv_get(GIVEN_UP, CRASHES)
         record = record.without(lambda lease: has_survived(machine, lease))
         if given_up is not None and given_up.mod_revision > row.mod_revision:
             record = record.excused(self._crashes_max)
@@ -276,13 +284,15 @@ class Guard:
         return record, row.mod_revision
 
     def needs_isolation(self) -> bool:
-        record, limit = self._read()[0], self._crashes_max
+        record = self._read()[0]
+        limit = self._crashes_max
         return record.must_run_alone(limit) and not record.is_given_up(limit)
 
     async def admit(self) -> None:
         """Wait for isolation, if the work needs it. Inside a turn, this blocks the agent."""
         if self.needs_isolation():
-            (record, revision), limit = self._read(), self._crashes_max
+            record, revision = self._read()
+            limit = self._crashes_max
             self.is_admitted = True
             # The piece that started last before a crash is its most likely cause.
             await self._crashes.isolation.enter(self, revision, record.wait_max_s(limit))
@@ -294,7 +304,9 @@ class Guard:
             TooManyCrashes: The work has failed for good. Call `finish` when that is committed.
             Fenced: The agent has left this host.
         """
-        record, crashes, suspects = self._read()[0], self._crashes, self._group.suspects
+        record = self._read()[0]
+        crashes = self._crashes
+        suspects = self._group.suspects
         if not suspects.try_enter(self, self.kind, record.crashes):
             await suspects.enter(self, self.kind, record.crashes)
             if self.is_admitted:
@@ -308,7 +320,8 @@ class Guard:
         for other in [one for one in crashes.isolation.running if one is not self]:
             await other._share_host()
         async with self._writing:
-            now_ms, lease = self._group.time.now_ms(), self._activation.record.lease
+            now_ms = self._group.time.now_ms()
+            lease = self._activation.record.lease
             crashes.recorded_under = lease
             self._is_finished, alone = False, crashes.is_alone(self)
             await self._commit(record._replace(at_ms=now_ms, lease=lease, alone=alone))
@@ -345,7 +358,8 @@ class Guard:
         return record.lease == lease.lease and lease.remaining_s > 0
 
     async def _commit(self, record: CrashRecord) -> None:
-        activation, self._record = self._activation, record
+        activation = self._activation
+        self._record = record
         with self._group.error_log.retries(RECORDING) as failed:
             while self._record is record and not activation.degraded:
                 if not activation.alive:
@@ -393,7 +407,9 @@ class Guard:
     def _end(self, writes: list[commands.Command]) -> None:
         self._group.suspects.leave(self)
         if writes or self.is_admitted or self._record is not None or self in self._crashes.started:
-            self._record, self._version, self.is_admitted = None, 0, False
+            self._record = None
+            self._version = 0
+            self.is_admitted = False
             self._crashes.write_soon(self, writes)
             self._crashes.on_ended(self)
 
@@ -403,7 +419,8 @@ class _Collector(LeaderTask):
 
     def __init__(self, context: AgentContext) -> None:
         super().__init__(context, "collect crash records")
-        self._from, self._next_at = "", 0.0
+        self._from = ""
+        self._next_at = 0.0
 
     def _round(self) -> Coroutine[Any, Any, None] | None:
         now = self._now()
@@ -416,7 +433,8 @@ class _Collector(LeaderTask):
         return self._delete(stale) if stale else None
 
     def _is_stale(self, row: KvRecord) -> bool:
-        machine, record = self._group.machine, read_record(row.value)
+        machine = self._group.machine
+        record = read_record(row.value)
         if record.agent:
             agent = machine.agent(record.agent)
             if agent is None or agent.life != record.life:

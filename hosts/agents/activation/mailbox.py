@@ -93,7 +93,8 @@ def _senders_of(message: Message) -> tuple[str, ...]:
         return (ANY_AGENT,)
     if sender.name:
         return (sender.name,)
-    background, foreground = f"*background {sender.host}", f"*foreground {sender.host}"
+    background = f"*background {sender.host}"
+    foreground = f"*foreground {sender.host}"
     if message.until:
         return (background,)
     is_plain_ask = deadline_of(message) < math.inf and not message.has_option(STREAM)
@@ -182,7 +183,8 @@ class Mailbox:
             MailboxFull: There is no room for the message.
             Moved: There is no room for an ask, which must wait on its sender's host.
         """
-        owner, overflow_bytes = self._owner, 0
+        owner = self._owner
+        overflow_bytes = 0
         if (self.queue or self.parked) and self._count() >= self.capacity:
             overflow_bytes = self._overflow(message)
         has_terms = message.options or owner.cls.terms
@@ -247,7 +249,8 @@ class Mailbox:
         """Empty the mailbox, and return the messages that have not ended, in order."""
         messages = [*self.parked, *self.queue]
         self.parked.clear()
-        self.queue, self._overflow_bytes = EMPTY, 0
+        self.queue = EMPTY
+        self._overflow_bytes = 0
         for message in messages:
             self._release(message)
         return [message for message in messages if not message.ended]
@@ -255,7 +258,8 @@ class Mailbox:
     def _release(self, message: Message) -> None:
         """Free the room of a message that has left, and keep it from being refused."""
         if message.notice is not None:
-            (notice, bucket), message.notice = message.notice, None
+            notice, bucket = message.notice
+            message.notice = None
             bucket.pop(notice, None)
         self._followers -= _is_follower(message)
         if self._overflow_bytes:
@@ -299,7 +303,8 @@ class Mailbox:
 
     def admission(self) -> Admission:
         """Return the admission of the line that delays this agent: the host's, or its own."""
-        owner, gate = self._owner, self._owner.host.gate
+        owner = self._owner
+        gate = self._owner.host.gate
         # Short turns hardly wait at the gate.
         if gate.is_saturated and not 0 < owner.cpu_s < PROBE_INTERVAL_S:
             return gate.admission
@@ -358,7 +363,8 @@ class Mailbox:
         """
         if message in self.parked:
             return self.parked[message]
-        owner, ticket = self._owner, ticket_of(message)
+        owner = self._owner
+        ticket = ticket_of(message)
         if not message.came_at or ticket.deadline == math.inf or owner.paused or not owner.holds:
             return None
         if self._is_advancing(message):
@@ -394,7 +400,8 @@ class Mailbox:
 
     def _overflow(self, message: Message) -> int:
         """Return the bytes that a message takes beyond `capacity`, or raise an error of `put`."""
-        cls, is_ask = self._owner.cls, message.kind == "ask"
+        cls = self._owner.cls
+        is_ask = message.kind == "ask"
         is_limited = cls.limits_mailbox and not (is_ask and cls.cls.mailbox_full == "wait")
         if is_limited or self._overflow_bytes >= WAITING_BYTES_MAX:
             self._recount(message.came_at)

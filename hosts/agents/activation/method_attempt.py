@@ -34,7 +34,8 @@ class MethodAttempt(IdempotentAttempt):
     _has_cleaned_up = False
 
     def __init__(self, activation: Activation, options: Mapping[str, Any]) -> None:
-        self._activation, self._key = activation, f"raised {options.get('request_id')}"
+        self._activation = activation
+        self._key = f"raised {options.get('request_id')}"
         row = activation.host.context.group.machine.kv_get(self._key, RECEIPTS)
         self._failures: int = codec.decode_value(row.value)[1] if row else 0
         super().__init__(options.get(OWNER, ""), f"{self._key} {self._failures}")

@@ -124,7 +124,8 @@ class CommitSharing:
 
     def advance(self, error: QuorateError | None) -> None:
         """Forget the commit that has ended. The one that follows it fails with it."""
-        self.pending, self._following = self._following, None
+        self.pending = self._following
+        self._following = None
         if self.pending is not None and error is not None:
             self.pending.abort(error)
         self.hurry()

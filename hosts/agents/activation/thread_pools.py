@@ -51,7 +51,8 @@ class _Job:
         self.body = body
         self.done = done
         """(whether it returned, what it returned or raised)."""
-        self.running, self.began = False, now
+        self.running = False
+        self.began = now
         turn = current_turn.get()
         is_awaited = turn is not None and turn.phase is RUNNING
         self.ticket = (

@@ -203,7 +203,8 @@ class Directory:
 
     def is_in_backlog(self, name: str) -> bool:
         """Return whether an agent waits behind many others, or was left to the leader."""
-        record, machine = self.peek(name), self._group.machine
+        record = self.peek(name)
+        machine = self._group.machine
         if record is None or not record.lease or self.runs(record) or record.status == "failed":
             return False
         if machine.lease(record.lease) or missing_class(self._hosts.rows.values(), record):
@@ -218,7 +219,8 @@ class Directory:
         self._wanted.append(name)
 
     def _send_wanted(self) -> None:
-        names, self._wanted = self._wanted, []
+        names = self._wanted
+        self._wanted = []
         if leader := self._group.leader:
             for at in range(0, len(names), BATCH_AGENTS):
                 self._group.requests.notify(leader, WANTED, names[at : at + BATCH_AGENTS])

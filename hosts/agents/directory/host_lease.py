@@ -200,10 +200,8 @@ class HostLease(TaskOwner):
         self._plan()
 
     def _row(self) -> HostRow:
-        settings, stored = (
-            self._context.settings,
-            host_overrides.read(self._group, self._context.host_id),
-        )
+        settings = self._context.settings
+        stored = host_overrides.read(self._group, self._context.host_id)
         return HostRow(
             self._context.host_id,
             self.lease,
@@ -422,7 +420,8 @@ class HostLease(TaskOwner):
 
     async def give_up(self, timeout: float) -> None:
         """Revoke the lease, so that other hosts can take over the remaining agents immediately."""
-        lease, self.lease = self.lease, 0
+        lease = self.lease
+        self.lease = 0
         self._valid_until = float("-inf")
         if lease:
             await self._revoke(lease, timeout)

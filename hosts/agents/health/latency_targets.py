@@ -31,7 +31,8 @@ class Window:
         self._checks: deque[tuple[float, int, int]] = deque()
         """(time, calls, late calls), with cumulative counts."""
         self._before = (0, 0)
-        self._reported_at, self._reported_late = -math.inf, 0
+        self._reported_at = -math.inf
+        self._reported_late = 0
 
     def should_report(self, now: float) -> bool:
         """Take a sample, and return whether a missed target must be reported now."""
@@ -41,11 +42,13 @@ class Window:
             self._before = self._checks.popleft()[1:]
         if late == self._reported_late or now < self._reported_at + WINDOW_S or self.shown()["met"]:
             return False
-        self._reported_at, self._reported_late = now, late
+        self._reported_at = now
+        self._reported_late = late
         return True
 
     def shown(self) -> dict[str, Any]:
-        calls, late = self._timing.calls - self._before[0], self._timing.late - self._before[1]
+        calls = self._timing.calls - self._before[0]
+        late = self._timing.late - self._before[1]
         goal = self._goal
         met = not late or (calls - late) / calls >= goal.ratio
         return {"ms": goal.ms, "ratio": goal.ratio, "calls": calls, "late": late, "met": met}

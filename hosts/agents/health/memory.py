@@ -24,7 +24,8 @@ def weigh(values: Iterable[object], objects_max: int = OBJECTS_MAX) -> int:
     """Estimate the bytes that these values use, including their contents."""
     seen: set[int] = set()
     todo: deque[tuple[object, float]] = deque((value, 1.0) for value in values)
-    total, left = 0.0, objects_max
+    total = 0.0
+    left = objects_max
     while todo and left > 0:
         one, times = todo.popleft()
         if isinstance(one, _SHARED) or id(one) in seen:

@@ -120,7 +120,8 @@ class HealthMonitor:
     def _begin_pass(self) -> None:
         self._to_check = list(self.live.values())
         self._slice_agents = min(SLICE_AGENTS_MAX, 1 + len(self._to_check) // SLICES)
-        self._lag_before_s, self._lag_s = self._lag_s, 0.0
+        self._lag_before_s = self._lag_s
+        self._lag_s = 0.0
         for activation in [one for one in self._seen if self.live.get(one.name) is not one]:
             del self._seen[activation]
 
@@ -145,8 +146,10 @@ class HealthMonitor:
             self._seen.pop(activation, None)
 
     def _measure(self, activation: Activation, seen: _MonitoredAgent, now: float) -> HealthSample:
-        cls, turn = activation.cls.cls, activation.turn
-        running_s, limit_s = 0.0, None
+        cls = activation.cls.cls
+        turn = activation.turn
+        running_s = 0.0
+        limit_s = None
         if turn is not None:
             running_s = now - turn.started_at
             ends_at = turn.interrupted_at or turn.until
@@ -188,7 +191,8 @@ class HealthMonitor:
                 activation.meter = CpuMeter(self._now)
                 seen.used_s = 0.0
             return 0.0
-        used_s, seen.used_s = meter.used_s - seen.used_s, meter.used_s
+        used_s = meter.used_s - seen.used_s
+        seen.used_s = meter.used_s
         return min(1.0, used_s / passed_s)
 
     def _weigh(self, activation: Activation, seen: _MonitoredAgent, now: float) -> None:
@@ -249,7 +253,8 @@ class HealthMonitor:
     def _on_checked(
         self, activation: Activation, seen: _MonitoredAgent, error: BaseException | None
     ) -> None:
-        seen.checking, seen.checked_turns = False, activation.turns
+        seen.checking = False
+        seen.checked_turns = activation.turns
         if error is not None and self._seen.get(activation) is seen:
             self.context.on_problem(
                 f"agent {activation.name!r}: its state was not checked: {describe_error(error)}"

@@ -174,7 +174,8 @@ class Restarts(TaskOwner):
 
     def _next_s(self, activation: Activation) -> float | None:
         """Count a restart and return its backoff, or None if the limit is reached."""
-        cls, now = activation.cls.cls, self._now()
+        cls = activation.cls.cls
+        now = self._now()
         life = (activation.name, activation.life)
         times = recent(self._times.get(life, ()), now, cls.restart_window_s)
         wait_s = delay_s(times, now, cls.restarts_max, cls.restart_window_s)
@@ -205,7 +206,8 @@ class Restarts(TaskOwner):
             del self._waiting[name]
 
     def _later(self, activation: Activation, why: str, wait_s: float, *, fresh: bool) -> None:
-        name, epoch = activation.name, activation.epoch
+        name = activation.name
+        epoch = activation.epoch
         self._record_failure(activation, why)
         self.last.append((self._group.clock.wall(), name, why))
         self._tasks.spawn(self._start_again(name, epoch, wait_s, fresh=fresh))
@@ -267,7 +269,8 @@ class Restarts(TaskOwner):
     def _give_up(self, activation: Activation, why: str, *, is_transient: bool = False) -> None:
         """Mark the agent as failed. If its cause `is_transient`, it is restarted after a pause."""
         self._counts["given_up"] += 1
-        name, epoch = activation.name, activation.epoch
+        name = activation.name
+        epoch = activation.epoch
         # A restart would skip an unfinished repair, and would evade a supervisor's policy.
         needs_repair = self._repairs.pop((name, activation.life), None)
         is_supervised = failed_starts.is_supervised(self._group.machine, activation.record)

@@ -162,7 +162,8 @@ class StateCopies:
 
     async def take(self, activation: Activation) -> bool:
         """Add a copy to the current turn's commit. Returns False if the state is too large."""
-        agent, state = activation.agent, activation.state
+        agent = activation.agent
+        state = activation.state
         try:
             rows = await self._rows(state)
         except LimitExceeded:
@@ -210,7 +211,8 @@ class StateCopies:
         Raises `CorruptStorage` if the state stays corrupted, because there is no copy or it is
         invalid too.
         """
-        agent, state = activation.agent, activation.state
+        agent = activation.agent
+        state = activation.state
         last = newest([await state.read_hidden(place) for place in PLACES])
         if last is None:
             still = await self.check(activation)

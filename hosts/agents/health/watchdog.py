@@ -132,8 +132,10 @@ class Watchdog:
         self._answered_at = self._now()
         self._asleep_in = (_SELECT, sys._getframe(1).f_code)  # pyright: ignore[reportPrivateUsage]
         took_s = self._answered_at - self._asked_at
-        seen, self._seen = self._seen, None
-        starved, self._starved = self._starved, False
+        seen = self._seen
+        self._seen = None
+        starved = self._starved
+        self._starved = False
         self._asked_at = 0.0
         if took_s < LIMIT_S or starved:
             return
@@ -154,12 +156,15 @@ class Watchdog:
     # --- on the thread ----------------------------------------------------------------------------
 
     def _watch(self) -> None:
-        slept_at, used_s = self._now(), time.process_time()
+        slept_at = self._now()
+        used_s = time.process_time()
         shouted = False
         while not self._stop.acquire(timeout=ASK_S):
             woke_at = self._now()
-            passed_s, before_s = woke_at - slept_at, used_s
-            slept_at, used_s = woke_at, time.process_time()
+            passed_s = woke_at - slept_at
+            before_s = used_s
+            slept_at = woke_at
+            used_s = time.process_time()
             is_late = passed_s > ASK_S + LIMIT_S
             if is_late and used_s - before_s < STARVED_RATIO * passed_s:
                 self.starved_total += 1

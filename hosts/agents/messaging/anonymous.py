@@ -78,7 +78,8 @@ class AnonymousAgents:
 
     async def spawn(self, cls: type[AgentHooks], args: dict[str, Any]) -> AgentProxy:
         """See `Agents.spawn`. Raises `StartFailed`, `Refused`."""
-        found, host = self._classes.of(cls), self._activations
+        found = self._classes.of(cls)
+        host = self._activations
         host_id = host.context.host_id
         if len(self._alive) >= ANONYMOUS_AGENTS_MAX:
             raise Refused(f"this host already has {ANONYMOUS_AGENTS_MAX} unnamed agents")

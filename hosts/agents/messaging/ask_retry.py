@@ -73,13 +73,16 @@ async def through_failovers(
     Its request ID makes that safe. Otherwise the run would fail with the effect unknown.
     """
     now = asyncio.get_running_loop().time
-    began, left_s, failovers = now(), timeout, 0
+    began = now()
+    left_s = timeout
+    failovers = 0
     with OutcomeTracker(converts=True) as outcome:
         while True:
             try:
                 return await attempt(left_s)
             except OutcomeUnknown as error:
-                left_s, failovers = timeout and began + timeout - now(), failovers + 1
+                left_s = timeout and began + timeout - now()
+                failovers = failovers + 1
                 is_own = HOST_LOST in vars(error) and RAISED_IN not in vars(error)
                 if not is_own or failovers > FAILOVERS_MAX or (left_s is not None and left_s <= 0):
                     raise
@@ -252,7 +255,9 @@ class AskRetries:
 
         async def attempt(left_s: float | None) -> Any:
             nonlocal first
-            present, first, call.is_backing_off = first, None, False
+            present = first
+            first = None
+            call.is_backing_off = False
             try:
                 if present is None:
                     again = {**sent, "timeout": left_s}
@@ -272,7 +277,8 @@ class AskRetries:
         def attempts(timeout: float | None) -> Awaitable[Any]:
             if retry is None:
                 return through_failovers(attempt, timeout) if OWNER in sent else attempt(timeout)
-            timeout_s, chance = timeout or self._timeout_s, self._rng.random
+            timeout_s = timeout or self._timeout_s
+            chance = self._rng.random
             return retry.request(attempt, request_id=call.id, timeout_s=timeout_s, chance=chance)
 
         answer = partial(resend, attempts, timeout=options.get("timeout"))

@@ -83,7 +83,8 @@ class Breakers:
         failures = self.failing.get(destination)
         if failures is None:
             failures = self.failing[destination] = _Failures(now)
-        failures.last_at, failures.count = now, failures.count + 1
+        failures.last_at = now
+        failures.count = failures.count + 1
         failures.timeout_s = max(failures.timeout_s, round(timeout_s, 6))
 
     def on_answer(self, destination: Destination) -> None:

@@ -76,7 +76,8 @@ class CallDeadlines:
         one.
         """
         limit_s = method.timeout_s or activation.cls.cls.turn_timeout_s or 0.0
-        reader, id_ = message.origin, message.id
+        reader = message.origin
+        id_ = message.id
         assert reader is not None
         runs = self._streams.open(activation, message, method, limit_s)
         if not message.ended and not message.has_option("timeout"):

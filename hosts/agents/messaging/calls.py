@@ -454,7 +454,8 @@ class Calls:
             elif sender is None or (sender.epoch, sender.move) != (sent_epoch, BINDING):
                 self.router.end_badly(message.target, message, replaced_error(name, sent_epoch))
                 return
-            host, epoch = "", 0
+            host = ""
+            epoch = 0
         self.router.came_back(message.target, message, peer, (host, epoch))
 
     async def before_move(self, name: str, activation: Activation | None) -> None:

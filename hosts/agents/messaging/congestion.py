@@ -30,7 +30,8 @@ class LinkBacklog:
         self._queued_bytes = queued_bytes
         self._admission = LinkAdmission(f"the link to host {peer!r}", statistics)
         self._speed = LinkSpeed()
-        self._size_bytes, self._measured_at = 0, 0.0
+        self._size_bytes = 0
+        self._measured_at = 0.0
         self.wait_s = 0.0
         """How long a message could expect to wait at the last `measure`."""
 
@@ -39,7 +40,8 @@ class LinkBacklog:
         size_bytes = self._queued_bytes()
         if self._size_bytes and size_bytes:  # otherwise the link has been idle for a while
             self._speed.observe(self._measured_at, now, max(0, self._size_bytes - size_bytes))
-        self._size_bytes, self._measured_at = size_bytes, now
+        self._size_bytes = size_bytes
+        self._measured_at = now
         self.wait_s = size_bytes * self._speed.byte_s(now)
         return size_bytes
 

@@ -80,7 +80,9 @@ class RetryableLetter(DeadLetter):
     ) -> RetryableLetter:
         """Return the letter with its ID, its encoded arguments and the function that retries it."""
         kept = cls(*letter)
-        kept._id, kept.body, kept._again = id_, body, again
+        kept._id = id_
+        kept.body = body
+        kept._again = again
         return kept
 
     @property
@@ -137,7 +139,8 @@ class DeadLetters:
         self._retryable = defaultdict[str, dict[str, RetryableLetter]](dict)
         """By `owner_of` and ID, oldest first."""
         self._sizes = Counter[str]()
-        self._now, self._failures = group.clock.wall, group.failures
+        self._now = group.clock.wall
+        self._failures = group.failures
         self._kept: deque[DeadLetter] = deque(maxlen=kept_max)
         self.total = 0
         self._last_loss: DeadLetter | None = None
@@ -177,7 +180,8 @@ class DeadLetters:
             self._sizes[owner] -= _size_of(letters.pop(id_))
 
         self.total += 1
-        owner, id_ = owner_of(self._group, letter.target), letter_id(f"{self.total} {letter[:5]}")
+        owner = owner_of(self._group, letter.target)
+        id_ = letter_id(f"{self.total} {letter[:5]}")
         letters = self._retryable[owner]
         letters[id_] = RetryableLetter.of(letter, id_, body, again)
         self._sizes[owner] += _size_of(letters[id_])

@@ -132,7 +132,8 @@ class DeadlockDetector:
             if activation is None or now >= until:
                 del self._alert[name]
                 continue
-            turn, before = activation.turn, self._probed.get(name)
+            turn = activation.turn
+            before = self._probed.get(name)
             if turn is None or not turn.waits_for:
                 continue
             if before is not None and before.turn is turn:
@@ -189,7 +190,8 @@ class DeadlockDetector:
 
     def _arrive(self, probe: dict[str, Any]) -> None:
         """Handle a probe at an agent that the last agent on its path waits for."""
-        at, path = probe["at"], probe["path"]
+        at = probe["at"]
+        path = probe["path"]
         activation = self._live.get(at)
         if activation is None:
             return
@@ -215,7 +217,8 @@ class DeadlockDetector:
 
     def _break(self, activation: Activation, probe: dict[str, Any]) -> None:
         """Start or fail the chosen ask, after a probe returned from that ask's sender."""
-        begun, path = self._probed.get(activation.name), probe["path"]
+        begun = self._probed.get(activation.name)
+        path = probe["path"]
         if (
             begun is None
             or probe["host"] != self._host_id

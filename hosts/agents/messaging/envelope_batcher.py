@@ -141,7 +141,8 @@ class EnvelopeBatcher:
     def flush(self) -> None:
         """Send all pending batches."""
         self._planned = False
-        by_peer, self._waiting = self._waiting, {}
+        by_peer = self._waiting
+        self._waiting = {}
         if self.congested:
             self._measure(by_peer)
         for peer, rows in by_peer.items():
@@ -266,7 +267,8 @@ def _batch_ranges(rows: list[Row]) -> list[tuple[int, int]]:
         full = size_bytes > wire.BATCH_BYTES_MAX or at - start >= wire.BATCH_ENVELOPES_MAX
         if full and at > start:
             ranges.append((start, at))
-            start, size_bytes = at, _size(envelope)
+            start = at
+            size_bytes = _size(envelope)
     ranges.append((start, len(rows)))
     return ranges
 

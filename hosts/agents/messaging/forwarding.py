@@ -52,7 +52,8 @@ class ForwardingTable(dict[str, ForwardingEntry]):
         entry = self.get(name)
         if entry is None:
             return {}
-        origins, entry.origins = entry.origins, {}
+        origins = entry.origins
+        entry.origins = {}
         return origins
 
     def sweep(self, now: float) -> None:

@@ -154,7 +154,8 @@ NAMES_SHOWN_MAX: Final = 3
 
 async def start_recipient(context: AgentContext, starts: Starts) -> None:
     """Start the agent of a stored message. If that fails, the message waits for another starter."""
-    now, timeout_s = context.group.clock.monotonic, context.settings.timeout_s
+    now = context.group.clock.monotonic
+    timeout_s = context.settings.timeout_s
     with suppress(QuorateError):
         await until_answered(lambda: starts(now() + timeout_s))
 
@@ -199,7 +200,8 @@ class GuaranteedSender(TaskOwner):
         if self._stopped:
             raise Stopped("the host is stopped or stopping")
         refuse_if_replaced()
-        turn, known = current_turn.get(), NO_TYPE_INFO
+        turn = current_turn.get()
+        known = NO_TYPE_INFO
         if KNOWN in options:
             options, known = split_type_info(options, args, kwargs)
         body = wire.encode_call(args, kwargs, method)
@@ -285,7 +287,8 @@ class GuaranteedSender(TaskOwner):
     def _add(
         self, buffer: TurnBuffer, key: str, message: DurableMessage, on_stored: Callable[[], None]
     ) -> None:
-        tell, size_bytes = OutboxEntry(key, on_stored), len(message.body)
+        tell = OutboxEntry(key, on_stored)
+        size_bytes = len(message.body)
         is_current = self._group.machine.command_version >= SAFE_DEFAULTS_VERSION
         if is_current and (size_bytes > INLINE_BYTES_MAX or buffer.must_upload(size_bytes)):
             tell.prepare = partial(self._upload, key, message)
@@ -298,7 +301,8 @@ class GuaranteedSender(TaskOwner):
         """Commit a turn's tells to an agent now. Return that commit, if there are any."""
         if not (turn.recipients and turn.can_write and (tells := turn.recipients.get(target))):
             return None
-        holder, turn.recipients[target] = activation_of(turn), []
+        holder = activation_of(turn)
+        turn.recipients[target] = []
         holder.state.begin(turn).take_back({key for key, *_ in tells})
         commit = holder.sharing.release(turn)
         # An earlier ask to this agent may wait for the same commit, and must not see these tells.
@@ -343,12 +347,14 @@ class GuaranteedSender(TaskOwner):
         options, known = split_type_info(options, args, kwargs)
         if error := self._directory.class_error(target, known.kind):
             raise error
-        body, receipt = wire.encode_call(args, kwargs, method), options[RECEIPT]
+        body = wire.encode_call(args, kwargs, method)
+        receipt = options[RECEIPT]
         key = self._next_key(target, self._process, 0, body, options)
         (stored,), _ = await self._group.large.store(line_of(key), [""], [body], INLINE_BYTES_MAX)
         sender = Sender(self._context.host_id)
         data = self.stored_form(sender, method, stored, options, known).encode()
-        life, earlier = self._life_of(target), self._group.machine.kv_get(receipt, RECEIPTS)
+        life = self._life_of(target)
+        earlier = self._group.machine.kv_get(receipt, RECEIPTS)
         is_new = still_absent(receipt, RECEIPTS)
         if earlier and "delivery" not in options and 0 < _recipient_life(earlier.value) < life:
             is_new = commands.compare(receipt, "mod", "=", earlier.mod_revision, RECEIPTS)
@@ -398,7 +404,8 @@ class GuaranteedSender(TaskOwner):
         room_bytes, recount_at = self._room.pop(line, (UNCHECKED_BYTES, 0.0))
         drop_oldest(self._room, LINES_KNOWN_MAX - 1)
         if room_bytes <= 0 and (now := self._now()) >= recount_at:
-            room_bytes, recount_at = LINE_BYTES_MAX, now
+            room_bytes = LINE_BYTES_MAX
+            recount_at = now
             for row in self._group.machine.kv_rows(line, AGENT_MESSAGES, step=PAGE_ROWS):
                 room_bytes -= len(row.value) + MESSAGE_BYTES
                 room_bytes -= sum(map(size_of, references_in(row.value)))

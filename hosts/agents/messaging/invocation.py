@@ -69,7 +69,8 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         """The flags of the reply."""
 
     def _begin(self) -> Args:
-        args, self._args = self._args, None
+        args = self._args
+        self._args = None
         if args is None:
             raise RuntimeError(
                 f"cannot reuse this call of {self._to.method!r}: it was sent already"
@@ -174,7 +175,8 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
             try:
                 return await stream.next()
             except RunStarted as started:
-                self._started, self._running = started.with_traceback(None), None
+                self._started = started.with_traceback(None)
+                self._running = None
         calls, _, _, options = self._to
         if self._pieces is None:
             self._pieces = calls.runs.known(self._started.run, options).pieces(after=self.cursor)
@@ -189,7 +191,8 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         again = "request_id" in options
         if after and not again:
             raise UsageError("after= resumes a stream, so it needs that stream's request_id too")
-        args, kwargs = self._begin(), self._kwargs
+        args = self._begin()
+        kwargs = self._kwargs
         return Stream(
             lambda read: calls.ask_pieces(name, method, args, kwargs, {**options, STREAM: read}),
             after=after,

@@ -165,12 +165,14 @@ class OutgoingMessage(Message):
         if not self.ended:
             self.caller.forget(self)
             self.on_end = None
-            future, self.future = self.future, None
+            future = self.future
+            self.future = None
             self.end(True, None)
             self.future = future
 
     def _tell_breaker(self, ok: bool, asked_at: float, now: float) -> None:
-        breakers, destination = self.caller.breakers, (self.target, self.method)
+        breakers = self.caller.breakers
+        destination = (self.target, self.method)
         if self.future is None or self.was_held:  # abandoned or delayed: not the agent's fault
             return
         if ok or now < self.deadline:

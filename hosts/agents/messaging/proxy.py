@@ -119,7 +119,10 @@ class Tells(_Names):
     """`proxy.tell.method(...)` sends a one-way message and returns None immediately."""
 
     def _method(self, method: str) -> Any:
-        calls, name, options, cls = self._calls, self._name, self._asked(method), self._cls
+        calls = self._calls
+        name = self._name
+        options = self._asked(method)
+        cls = self._cls
 
         def send(*args: Any, **kwargs: Any) -> None:
             if current_attempt.get() or calls.interceptor.is_in_run():
@@ -135,7 +138,10 @@ class Asks(_Names):
     """`proxy.ask.method(...)` sends a call immediately and returns a `Pending`."""
 
     def _method(self, method: str) -> Any:
-        calls, name, options, cls = self._calls, self._name, self._asked(method), self._cls
+        calls = self._calls
+        name = self._name
+        options = self._asked(method)
+        cls = self._cls
         interceptor = calls.interceptor
 
         def send(*args: Any, **kwargs: Any) -> Pending:
@@ -163,7 +169,9 @@ class AgentProxy(_Names):
 
     def _method(self, method: str) -> Any:
         to = To(self._calls, self._name, method, self._asked(method))
-        cls, is_detached, interceptor = self._cls, self._detached, self._calls.interceptor
+        cls = self._cls
+        is_detached = self._detached
+        interceptor = self._calls.interceptor
 
         def either(*args: Any, **kwargs: Any) -> Invocation:
             if interceptor.is_in_run() and (known is None or known.durable is not None):

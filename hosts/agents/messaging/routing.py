@@ -118,7 +118,8 @@ class MessageRouter(TaskOwner):
         if home is not None:
             self.send_to(target, home, 0, message)
             return
-        record, kind = self._directory.lookup(target), _wanted_kind(message)
+        record = self._directory.lookup(target)
+        kind = _wanted_kind(message)
         # A hold confirms the mismatch, because this host's record may be outdated.
         is_other_class = kind and self._directory.class_error(target, kind)
         if (
@@ -143,7 +144,8 @@ class MessageRouter(TaskOwner):
                 del self.routes[target]
             self._counts["local"] += 1
             if isinstance(message, StreamAsk):
-                message.peer, self.pending[message.id] = host, message
+                message.peer = host
+                self.pending[message.id] = message
                 sender = message.sender or self._program
                 self._envelopes.to_self(wire.of_message(message, sender, target, 0, self._now()))
                 return
@@ -192,7 +194,8 @@ class MessageRouter(TaskOwner):
 
     def _admit(self, route: Route, message: Message, parts: wire.Envelope) -> None:
         """Raise `Overloaded` if the link is too slow for an ask's deadline."""
-        link, deadline = self._envelopes.congested.get(route.host), deadline_of(message)
+        link = self._envelopes.congested.get(route.host)
+        deadline = deadline_of(message)
         if link is None or deadline == math.inf:
             return
         if refusal := link.admit(
@@ -276,7 +279,8 @@ class MessageRouter(TaskOwner):
         if not isinstance(message, OutgoingMessage):
             return
         self.pending.pop(message.id, None)
-        route, message.route = message.route, None
+        route = message.route
+        message.route = None
         if route is None:
             return
         if message.kind == "ask":
@@ -454,7 +458,8 @@ class MessageRouter(TaskOwner):
             old_routes[route.host] = None
         if not old_routes:
             return False
-        back, hint = len(hold.returned), hold.hint
+        back = len(hold.returned)
+        hint = hold.hint
         self._counts["flushes"] += len(old_routes)
         binding = self._directory.lookup(target)
 

@@ -138,7 +138,8 @@ class StreamAsk(OutgoingMessage):
             self.cursor - self._acknowledged >= WINDOW_PIECES // 2
             or self._read_bytes >= WINDOW_BYTES // 2
         ) and not self.ended:
-            self._acknowledged, self._read_bytes = self.cursor, 0
+            self._acknowledged = self.cursor
+            self._read_bytes = 0
             self.caller.tell_host_of(self, [wire.READ, self.id, self.cursor])
         return read_answer(self.signature, codec.decode_marked(body))
 
@@ -179,7 +180,8 @@ class Stream:
     async def next(self) -> Any:
         """Return the next item. Raises `StopAsyncIteration` at the end."""
         now = asyncio.get_running_loop().time
-        broke, until = None, 0.0
+        broke = None
+        until = 0.0
         with self._outcome:
             while True:
                 message = self._message
@@ -345,14 +347,16 @@ class StreamWriter:
                 first - 1,
             )
         self.detach(Cancelled(TAKEN_OVER))
-        self._reader, self._reader_id = reader, id_
+        self._reader = reader
+        self._reader_id = id_
         self.message.id = id_
         self._sent = self._read = after
         self.on_read(after)  # the former reader may not have reported these items
 
     def detach(self, error: QuorateError | None = None) -> None:
         """Disconnect the reader with `error`, or as cancelled. It may resume later."""
-        reader, self._reader = self._reader, None
+        reader = self._reader
+        self._reader = None
         if reader is not None:
             gone = Cancelled(f"{self.message.method}: its reader left; the stream continues")
             reader.answer(self._reader_id, False, error or gone, False)
@@ -469,9 +473,11 @@ class Streams:
         self, activation: Activation, message: Message, method: Method, limit_s: float
     ) -> bool:
         """Open or resume a stream. Returns whether the method must run."""
-        reader, options = message.origin, message.options or {}
+        reader = message.origin
+        options = message.options or {}
         assert reader is not None
-        after, request_id = int(options[STREAM]), str(options.get("request_id", ""))
+        after = int(options[STREAM])
+        request_id = str(options.get("request_id", ""))
         key = reader.host, message.id
         mine = self.kept.setdefault((activation.name, activation.life), {}) if request_id else {}
         owner, writer = mine.get(request_id, (None, None))

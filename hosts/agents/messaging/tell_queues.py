@@ -153,7 +153,8 @@ class TellQueues:
 
     async def _serve(self, key: tuple[str, str]) -> None:
         """Deliver the tells of one queue in order, until it is empty."""
-        queue, was_ahead = self.queues[key], False
+        queue = self.queues[key]
+        was_ahead = False
         while True:
             tell = queue.sent[0]
             error = await self._deliver(queue, tell, was_ahead=was_ahead)
@@ -176,7 +177,8 @@ class TellQueues:
 
         `was_ahead` is whether its first attempt was sent behind an unacknowledged tell.
         """
-        transport, now = self._transport, self._transport.clock.monotonic
+        transport = self._transport
+        now = self._transport.clock.monotonic
         options = tell.options
         failures = undelivered = 0
         while True:

@@ -104,7 +104,8 @@ class Drain(TaskOwner):
     async def _move_all(
         self, until: float, busy: dict[str, asyncio.Task[tuple[int, str]]], dormant_until: float
     ) -> int:
-        machine, lease = self._group.machine, self.parts.lease
+        machine = self._group.machine
+        lease = self.parts.lease
         moved = 0
         problem = after = ""
         while remaining := machine.agents_on_count(lease.lease):
@@ -157,7 +158,8 @@ class Drain(TaskOwner):
 
     async def _move_some(self, names: Iterator[str], until: float) -> tuple[int, str]:
         """Move agents from a shared iterator. Returns (the number moved, the last error)."""
-        moved, problem = 0, ""
+        moved = 0
+        problem = ""
         for name in names:
             count, text = await self._move_one(name, until, MOVE_TIMEOUT_S)
             moved += count

@@ -96,8 +96,10 @@ async def _quiesce(activation: Activation, until: float, min_s: float = PAUSE_MI
     Give up at `until`, or after `min_s` if shared turns delay other messages too much.
     """
     now = activation.host.now
-    earliest, left_s = now() + min_s, min(min_s, until - now())
-    arrivals, overdue_at = list(activation.queue), math.inf
+    earliest = now() + min_s
+    left_s = min(min_s, until - now())
+    arrivals = list(activation.queue)
+    overdue_at = math.inf
     while True:
         activation.advance_move(PAUSING)
         if not activation.has_turns:

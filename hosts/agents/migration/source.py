@@ -222,7 +222,9 @@ class MigrationSource(TaskOwner):
         *,
         interrupts: bool,
     ) -> Location | None:
-        name, gate, left_s = record.name, self.runs.gate, until - self._now()
+        name = record.name
+        gate = self.runs.gate
+        left_s = until - self._now()
         streams_until = self._now() + STREAMS_SHARE * left_s
         steps_until = self._now() + work_time_s(left_s)
         await gate.wait_finished(name, steps_until)

@@ -364,7 +364,8 @@ def inspect_class(cls: object, base: AgentBaseTypes) -> AgentClass:
     found = AgentClass(kind, cls, former_kinds=former_kinds_of(cls), renamed=renamed_methods(cls))
     bases = [owner for owner in cls.__mro__ if base.cls in owner.__mro__[1:]]
     found.lineage = [name for owner in bases for name in (kind_of(owner), *former_kinds_of(owner))]
-    hooks, taken = _names(base.cls), _names(base.proxy)
+    hooks = _names(base.cls)
+    taken = _names(base.proxy)
     for name, value in inspect.getmembers(cls, inspect.isfunction):
         if name.startswith("_"):
             continue

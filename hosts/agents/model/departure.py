@@ -47,7 +47,8 @@ class Departure:
     """Whether a host is leaving, how far it has come, and how much time remains."""
 
     def __init__(self, now: Callable[[], float], stop_timeout_s: float) -> None:
-        self._now, self._stop_timeout_s = now, stop_timeout_s
+        self._now = now
+        self._stop_timeout_s = stop_timeout_s
         self.phase = Phase.SERVING
         self._phase_began_at = self.stop_began_at = self._deadline = math.inf
         self.expects_removal = False
@@ -81,11 +82,13 @@ class Departure:
     def advance(self, phase: Phase) -> None:
         """Enter a phase, unless the host has reached or passed it."""
         if phase > self.phase:
-            self.phase, self._phase_began_at = phase, self._now()
+            self.phase = phase
+            self._phase_began_at = self._now()
 
     def abandon(self) -> bool:
         """Serve again if only a removal was under way, and return whether the host does."""
         if self.is_stopping or self.phase is not Phase.FINISHING_WORK:
             return False
-        self.phase, self.expects_removal = Phase.SERVING, False
+        self.phase = Phase.SERVING
+        self.expects_removal = False
         return True

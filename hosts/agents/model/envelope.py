@@ -273,7 +273,8 @@ def shortened_trace(trace: str, chars_max: int = TRACEBACK_CHARS_MAX) -> str:
     """Fit a traceback into `chars_max`. Long messages are cut first, and then the outer frames."""
     if len(trace) <= chars_max:
         return trace
-    start, keep = '  File "', FRAME_END_CHARS
+    start = '  File "'
+    keep = FRAME_END_CHARS
     frames = (
         section if len(section) <= 3 * keep else f"{section[:keep]} [truncated] {section[-keep:]}"
         for section in trace.split(start)
@@ -367,7 +368,8 @@ def _own_error(
             text, type=str(details.get("type", "")), traceback=str(details.get("traceback", ""))
         )
     if known is Moved:
-        host, epoch = details.get("host", ""), details.get("epoch", 0)
+        host = details.get("host", "")
+        epoch = details.get("epoch", 0)
         return Moved(text, host=str(host), epoch=epoch if type(epoch) is int else 0)
     if known is errors.Refused and type(details.get("present")) is int:
         return errors.CompareFailed(text, details["present"])

@@ -66,7 +66,8 @@ def reason_of(error: BaseException, chars_max: int, *, counts: bool) -> str:
         chars_max: The longest reason.
         counts: Whether the agent's own code, and not the cluster, caused the error.
     """
-    text, nested = f"{_PREFIX}{error}"[:chars_max], failure_of(error)
+    text = f"{_PREFIX}{error}"[:chars_max]
+    nested = failure_of(error)
     if wait_s := (retry_after_s(error) or nested.wait_s) if counts else NOT_RUN_WAIT_S:
         suffix = f" (retry in {min(wait_s, 1e9):.2f} s)"
     elif is_permanent(error) or nested.kind == "permanent":
@@ -78,7 +79,8 @@ def reason_of(error: BaseException, chars_max: int, *, counts: bool) -> str:
 
 def error_of(name: str, reason: str) -> StartFailed:
     """Return the error of a start that ended with this stop reason."""
-    failure, is_handed_back = StartFailure(), reason == HOST_STOPPED
+    failure = StartFailure()
+    is_handed_back = reason == HOST_STOPPED
     if (is_handed_back or reason.startswith(_PREFIX)) and (found := _SUFFIX.search(reason)):
         reason = reason[: found.start()]
         if found[1] is None:

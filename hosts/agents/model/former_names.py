@@ -57,7 +57,8 @@ def kind_of(cls: type[Any]) -> str:
 
 def is_script_alias(kind: str, other: str) -> bool:
     """Return whether two kinds may be one class: a script is `__main__` only in its own process."""
-    (module, _, name), (other_module, _, other_name) = kind.partition(":"), other.partition(":")
+    module, _, name = kind.partition(":")
+    other_module, _, other_name = other.partition(":")
     return name == other_name != "" and "__main__" in (module, other_module)
 
 
@@ -89,7 +90,8 @@ def renamed_methods(cls: type[Any]) -> dict[str, str]:
     Raises:
         UsageError: A former name is still in use, or two methods declare it.
     """
-    kind, renamed = kind_of(cls), dict[str, str]()
+    kind = kind_of(cls)
+    renamed = dict[str, str]()
     for name, _ in inspect.getmembers(cls, inspect.isfunction):
         versions = [vars(base).get(name) for base in cls.__mro__]
         for former in (one for each in versions for one in getattr(each, FORMER_NAMES, ())):

@@ -48,7 +48,8 @@ class LeaderTask(TaskOwner):
                 self._tasks.spawn(work)
 
     def _may_have_work(self) -> bool:
-        machine, spaces = self._group.machine, self.namespaces
+        machine = self._group.machine
+        spaces = self.namespaces
         if machine.revision == self._empty_at:
             return False
         had_rows = self._empty_at < 0

@@ -75,7 +75,8 @@ def label_log_records() -> None:
         agent = host = id_ = parent = ""
         if not _is_maintenance(record.name or ""):
             agent, host = _acting.get()
-            id_, parent = tracing.correlation_id.get(), tracing.trace()[0]
+            id_ = tracing.correlation_id.get()
+            parent = tracing.trace()[0]
         vars(record).update(
             quorate_agent=agent,
             quorate_host=host,

@@ -273,10 +273,8 @@ class IdempotentAttempt(Attempt):
             return None
         topic, values = handle_of(call, args)
         named = {name: options[name] for name in ("subject", "value") if name in options}
-        content, effect = (
-            arguments_digest(values, named, "publish"),
-            self._effect(call, args, options),
-        )
+        content = arguments_digest(values, named, "publish")
+        effect = self._effect(call, args, options)
         return self.once_under(
             options.get("request_id"), topic._group, f"publish {topic.name}", content, effect
         )

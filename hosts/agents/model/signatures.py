@@ -64,7 +64,9 @@ class Signature(NamedTuple):
     def _each(
         self, convert: Convert, args: tuple[Any, ...], kwargs: dict[str, Any]
     ) -> tuple[tuple[Any, ...], dict[str, Any]]:
-        given, named, name = list(args), dict(kwargs), ""
+        given = list(args)
+        named = dict(kwargs)
+        name = ""
         try:
             for name, reader in self.arguments:
                 place = self.places.get(name, len(given))
@@ -73,10 +75,12 @@ class Signature(NamedTuple):
                 elif name in named and (self.keywords is None or name in self.keywords):
                     named[name] = convert(reader, named[name])
             if self.more_args is not None:
-                name, first = "*args", len(self.places)
+                name = "*args"
+                first = len(self.places)
                 given[first:] = convert(self.more_args, given[first:])
             if self.more_kwargs is not None:
-                name, own = "**kwargs", self.keywords or ()
+                name = "**kwargs"
+                own = self.keywords or ()
                 more = {key: one for key, one in named.items() if key not in own}
                 named.update(convert(self.more_kwargs, more))
         except ValueError as error:

@@ -139,7 +139,8 @@ class Turn:
         self.closed_in = self.phase
         self.advance(phase)
         if self.on_closed:
-            callbacks, self.on_closed = self.on_closed, []
+            callbacks = self.on_closed
+            self.on_closed = []
             for callback in callbacks:
                 callback()
 

@@ -65,7 +65,8 @@ class DownNotices(Deliveries):
         if turn is None or row is None:
             raise UsageError("an on_down notice must be handled in a turn")
         turn.marks.append(["down", row.seq])
-        args, holder = (row.target, self.explain(row.reason)), turn.activation
+        args = (row.target, self.explain(row.reason))
+        holder = turn.activation
         if not delivery.why_dead:
             turn.advance(RUNNING)
             await agent.on_down(*args)

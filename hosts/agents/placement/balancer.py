@@ -124,7 +124,8 @@ class Balancer(TaskOwner):
             return False
         now = self._now()
         if hosts != self._hosts or self._calm_since is None:
-            self._hosts, self._calm_since = hosts, now
+            self._hosts = hosts
+            self._calm_since = now
             self._hot.clear()
         return now - self._calm_since >= CALM_S
 

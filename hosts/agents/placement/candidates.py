@@ -59,7 +59,9 @@ class Candidates:
         if version != self._made_of or (self._dirty and self._now() - self._made_at >= LOADS_S):
             self._pool = HostPool(map(self._view, self.agent_hosts.rows.values()))
             self._leases = tuple(one.lease for one in self._pool.hosts)
-            self._made_of, self._made_at, self._dirty = version, self._now(), False
+            self._made_of = version
+            self._made_at = self._now()
+            self._dirty = False
         return self._pool
 
     def _view(self, row: HostRow) -> HostView:

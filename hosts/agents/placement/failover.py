@@ -199,7 +199,8 @@ class FailoverPlacer(TaskOwner):
         if self._tasks:
             self._again = self._group.scheduler.call_later(BACKOFF_MIN_S, self._begin)
             return
-        self._again, self._again_at = NO_TIMER, float("inf")
+        self._again = NO_TIMER
+        self._again_at = float("inf")
         if not self._stopped and self._group.leads:
             self._tasks.spawn(self._pass())
 
@@ -239,8 +240,10 @@ class FailoverPlacer(TaskOwner):
     async def _pass(self) -> None:
         """Try to place all unplaced agents, or only those in `_fresh`."""
         began = self._now()
-        everything, self._all = self._all, False
-        fresh, self._fresh = list(self._fresh), {}
+        everything = self._all
+        self._all = False
+        fresh = list(self._fresh)
+        self._fresh = {}
         self._counts["passes"] += 1
         self._hopeless.clear()
         self._progress = self._left = self._cut_off = 0
@@ -271,7 +274,8 @@ class FailoverPlacer(TaskOwner):
 
     async def _through_ended(self, *, only_count: bool) -> None:
         """Place the agents of the ended leases, but only one batch of each backlog."""
-        machine, left = self._group.machine, self._left
+        machine = self._group.machine
+        left = self._left
         leases = machine.ended_agent_leases()
         self.backlogs = {lease: self.backlogs[lease] for lease in leases if lease in self.backlogs}
         if not only_count:
@@ -302,7 +306,8 @@ class FailoverPlacer(TaskOwner):
     async def _place_batch(self, lease: int) -> None:
         """Go through the agents of a lease, until a batch has made progress."""
         backlog = self.backlogs.get(lease) or _Backlog([])
-        after, backlog.after = backlog.after, ""
+        after = backlog.after
+        backlog.after = ""
         async for page in self._pages(lease, after):
             progress = self._progress
             await self._place(page)
@@ -324,7 +329,8 @@ class FailoverPlacer(TaskOwner):
             await asyncio.sleep(0)
 
     async def _place_wanted(self) -> None:
-        names, self._wanted = list(self._wanted), {}
+        names = list(self._wanted)
+        self._wanted = {}
         await self._place_all(names)
 
     async def _place_all(self, names: list[str]) -> None:
@@ -333,10 +339,12 @@ class FailoverPlacer(TaskOwner):
 
     def _is_dormant(self, record: AgentRecord) -> bool:
         """Return whether only a new message can give an agent anything to do."""
-        machine, known = self._group.machine, self.classes.get(record.kind)
+        machine = self._group.machine
+        known = self.classes.get(record.kind)
         if record.reminders or record.status == "starting" or known is None or known.cls.eager:
             return False
-        prefix, stored = f"{record.name}*", (OPEN_RUNS, AGENT_MESSAGES)
+        prefix = f"{record.name}*"
+        stored = (OPEN_RUNS, AGENT_MESSAGES)
         has_work = any(machine.kv_range(prefix=prefix, ns=ns, limit=1) for ns in stored)
         return not (has_work or machine.downs_for(record.name, limit=1))
 
@@ -419,7 +427,8 @@ class FailoverPlacer(TaskOwner):
             self._progress += 1
 
     async def _expire(self, record: AgentRecord, demand: Requirements) -> None:
-        pool, counts = self.candidates.pool(), self.candidates.occupancy.counts
+        pool = self.candidates.pool()
+        counts = self.candidates.occupancy.counts
         reason = f"{NO_CAPACITY}: {explain(pool, demand, counts)}"[:REASON_CHARS_MAX]
         try:
             await self.bindings.stop(

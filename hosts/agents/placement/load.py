@@ -244,7 +244,8 @@ class ControlGroups:
 
         The page cache does not count, because the kernel can reclaim it.
         """
-        allowed_bytes, full = there_bytes, 0.0
+        allowed_bytes = there_bytes
+        full = 0.0
         for bound, use, prefix in self._memory:
             with suppress(OSError, ValueError):
                 if 0 < (bound_bytes := _number_in(bound)) < there_bytes:
@@ -308,8 +309,10 @@ class SystemProbe:
         """Compute CPU use from own samples. psutil keeps one per process, which may run several
         hosts.
         """
-        then, self._times = self._times, _times()
-        busy_s, all_s = self._times[0] - then[0], self._times[1] - then[1]
+        then = self._times
+        self._times = _times()
+        busy_s = self._times[0] - then[0]
+        all_s = self._times[1] - then[1]
         return _part(busy_s / all_s) if all_s > 0 else 0.0
 
 

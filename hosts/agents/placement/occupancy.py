@@ -79,7 +79,8 @@ class Occupancy:
         self.counts.groups.clear()
         for pending in self._pending.values():
             self.counts.reserve(pending.lease, pending.demand, 1)
-        self._read_after, self.complete = "", False
+        self._read_after = ""
+        self.complete = False
         if self._reader is NO_TIMER:
             self._reader = self._scheduler.call_later(0.0, self._read_some)
 
@@ -92,7 +93,8 @@ class Occupancy:
         for record in page:
             self._note(record.name, record)
         if len(page) < READ_PAGE_AGENTS:
-            self._reader, self.complete = NO_TIMER, True
+            self._reader = NO_TIMER
+            self.complete = True
             return
         self._read_after = page[-1].name
         self._reader = self._scheduler.call_later(0.0, self._read_some)

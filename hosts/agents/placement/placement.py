@@ -53,7 +53,8 @@ class Placement:
         probe: Probe = nothing_measured,
     ) -> None:
         group = context.group
-        clock, scheduler = group.clock, group.scheduler
+        clock = group.clock
+        scheduler = group.scheduler
         self._beats = 0
         self.meter = LoadMeter(context, probe, lambda: self.candidates.on_load())
         self.occupancy = Occupancy(lambda: group.machine, clock=clock, scheduler=scheduler)

@@ -237,7 +237,8 @@ def _first(name: int, fitting: list[PoolHost], counts: Counts) -> PoolHost:
             mixed = ((mixed ^ mixed >> 27) * 0x94D049BB133111EB) & _MASK
             rank = log(((mixed ^ mixed >> 31) >> 11) * _UNIT + 2.0**-54) * one.inverse
             if rank > best_rank:
-                best, best_rank = one, rank
+                best = one
+                best_rank = rank
     return best
 
 

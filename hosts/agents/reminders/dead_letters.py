@@ -44,7 +44,8 @@ def keep_dead_hook(
     for row in context.group.machine.kv_rows(line, AGENT_MESSAGES) if repeats else ():
         earlier = read_message(row.value)
         if earlier is not None and earlier.why:
-            key, message = row.key, message._replace(at_ms=earlier.at_ms)
+            key = row.key
+            message = message._replace(at_ms=earlier.at_ms)
             break
     buffer = holder.state.begin(turn)
     buffer.add_row(DEAD, dead_key(message, key), holder.record.kind.encode())

@@ -165,7 +165,8 @@ class Deliveries(TaskOwner):
         return local
 
     def _load_again(self, names: Iterable[str]) -> None:
-        taken, changed = set(self._group.machine.agent_taken), self._changed
+        taken = set(self._group.machine.agent_taken)
+        changed = self._changed
         for name in names:
             changed[name] = name in taken or changed.get(name, False)
         self._check_soon()
@@ -233,7 +234,8 @@ class Deliveries(TaskOwner):
             self.schedule.drop(name)
 
     def _plan(self) -> None:
-        group, at_ms = self._group, self.schedule.next_at_ms()
+        group = self._group
+        at_ms = self.schedule.next_at_ms()
         left_s = math.inf if at_ms is None else (at_ms - self.now_ms()) / 1000
         if not self._this_host.valid() and (left_s <= 0 or self._queue.is_blocked):
             self._timer = group.scheduler.call_later(NO_LEASE_CHECK_S, self._deliver_due)
@@ -355,7 +357,8 @@ class Deliveries(TaskOwner):
             )
         self._refresh(delivery)
         delivery.needs_space = isinstance(error, StorageFull)
-        turn, error_log = attempt.turn, self._context.error_log
+        turn = attempt.turn
+        error_log = self._context.error_log
         attempt.turn = None  # the turn's message refers to the attempt
         if error is None:
             error_log.succeeded(self._subject(delivery))
@@ -403,7 +406,8 @@ class Deliveries(TaskOwner):
             self._spawn(
                 failure_counts.write(self._group, key, failures, resume_ms), "failure count"
             )
-        delivery.failures, delivery.undelivered = failures, 0
+        delivery.failures = failures
+        delivery.undelivered = 0
         if wait_s is None:
             self.give_up(delivery, error)
         self.schedule.again(delivery, resume_ms)

@@ -85,7 +85,8 @@ def check_id(id_: object) -> str:
 
 def encode_data(id_: str, data: object) -> bytes:
     """Encode a reminder's data. Raises `UsageError`, `LimitExceeded`."""
-    what, advice = f"data= of reminder {id_!r}", ": keep it in self.state"
+    what = f"data= of reminder {id_!r}"
+    advice = ": keep it in self.state"
     return b"" if data is None else encode_within(data, what, REMINDER_BYTES_MAX, advice)
 
 

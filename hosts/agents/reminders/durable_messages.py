@@ -150,7 +150,8 @@ class DurableMessages(Deliveries):
             if record is None or not placed_here(record):
                 self._lines.pop(prefix, None)
                 continue
-            line, arrived = self._line(prefix), sorted(keys)
+            line = self._line(prefix)
+            arrived = sorted(keys)
             # A dead letter was retried, or a later tell was released early.
             if arrived[0] <= line.over:
                 line.over = ""
@@ -181,7 +182,8 @@ class DurableMessages(Deliveries):
 
     def _pending(self, prefix: str, after: str, step: int) -> Iterator[str]:
         """Yield the keys of a line's pending messages that follow a key."""
-        line, start = self._lines.get(prefix), after and f"{after}\0"
+        line = self._lines.get(prefix)
+        start = after and f"{after}\0"
         for row in self._group.machine.kv_rows(prefix, AGENT_MESSAGES, start=start, step=step):
             if waits(row.value):
                 yield row.key
@@ -197,7 +199,8 @@ class DurableMessages(Deliveries):
             self.schedule.again(delivery, self.now_ms() + AWAITED_MS)
         delivery.follows = str(line.queued[-1].key) if line.queued else ""
         if message.sender or message.is_default:
-            delivery.method, delivery.options = message.method, message.options or {}
+            delivery.method = message.method
+            delivery.options = message.options or {}
         else:  # the handlers of topics get one message at a time
             line.window = 1
         line.queued.append(delivery)
@@ -221,7 +224,8 @@ class DurableMessages(Deliveries):
     def _cut(self, key: str) -> None:
         """Withdraw the messages behind this one. Their turns then do nothing."""
         if (line := self._lines.get(line_of(key))) is not None:
-            line.window, line.has_more = 1, True
+            line.window = 1
+            line.has_more = True
             while line.queued and str(line.queued[-1].key) > key:
                 follower = line.queued.pop()
                 self.schedule.remove(follower.name, follower.key)
@@ -235,7 +239,8 @@ class DurableMessages(Deliveries):
 
     def _standing(self, record: AgentRecord) -> Mapping[Key, int]:
         found: dict[Key, int] = {}
-        mine, start = f"{record.name}*", ""
+        mine = f"{record.name}*"
+        start = ""
         while page := self._group.machine.kv_range(
             prefix=mine, start=start, ns=AGENT_MESSAGES, limit=1
         ):
@@ -269,7 +274,8 @@ class DurableMessages(Deliveries):
         That is the next stored tell of its sender, unless that tell is being retried.
         """
         assert message.options is not None
-        name, behind = activation.name, message.options[BEHIND]
+        name = activation.name
+        behind = message.options[BEHIND]
         last_key, index = (self._last_key_of(name, behind), 0) if type(behind) is str else behind
         message.set_option(BEHIND, [last_key, 0])
         if self._group.applied_index < index:
@@ -326,7 +332,8 @@ class DurableMessages(Deliveries):
         successors_line = successor and line_of(key_of(name, successor.life, 0, 0))
         for key in map(str, self.schedule.keys(name)):
             prefix = line_of(key)
-            line, is_normal = self._lines.get(prefix), "." not in key.split("*")[1]
+            line = self._lines.get(prefix)
+            is_normal = "." not in key.split("*")[1]
             if line and line.sender == dead_sender and is_normal and prefix != successors_line:
                 return f"{prefix}{LAST_IN_LINE}"
         return ""
@@ -334,7 +341,8 @@ class DurableMessages(Deliveries):
     # --- handling ---------------------------------------------------------------------------------
 
     def _enqueue(self, delivery: Delivery, activation: Activation, message: Message) -> int:
-        options, method = delivery.options, activation.cls.methods.get(delivery.method)
+        options = delivery.options
+        method = activation.cls.methods.get(delivery.method)
         if "priority" in options:
             message.options = {"priority": options["priority"]}
         is_plain = method and not (method.durable or method.shared or "request_id" in options)
@@ -421,7 +429,8 @@ class DurableMessages(Deliveries):
     def on_beat(self) -> None:
         """Forget idle lines, and start the leader's cleanup."""
         if len(self._lines) > 2 * len(self.schedule) + LINES_KNOWN_MAX:
-            lines, has = self._lines.items(), self.schedule.has
+            lines = self._lines.items()
+            has = self.schedule.has
             self._lines = {prefix: line for prefix, line in lines if any(map(has, line.queued))}
         if self._group.leads and not self._tidying:
             self._tidying = True
@@ -443,8 +452,10 @@ class DurableMessages(Deliveries):
 
     async def _tidy_messages(self, prefix: str) -> None:
         """Start or give up a missing agent. Below command version 12, also delete handled rows."""
-        machine, name = self._group.machine, target_of(prefix)
-        over, failure = list[str](), ""
+        machine = self._group.machine
+        name = target_of(prefix)
+        over = list[str]()
+        failure = ""
         for row in machine.kv_rows(prefix, AGENT_MESSAGES, step=PAGE_ROWS):
             message = read_message(row.value)
             is_pending = message is not None and not message.why
@@ -504,7 +515,8 @@ def _must_wait(activation: Activation, delivery: Delivery, stored: DurableMessag
         return False
     sender = Sender(stored.host, stored.sender, stored.epoch)
     stand_in = Message("call", stored.method, {MIN_VERSION: stored.min_version}, sender)
-    stand_in.args, stand_in.kwargs = args, kwargs
+    stand_in.args = args
+    stand_in.kwargs = kwargs
 
     async def resume(_: AgentHooks) -> None:
         assert stand_in.options is not None
@@ -519,18 +531,23 @@ def _must_wait(activation: Activation, delivery: Delivery, stored: DurableMessag
 
 
 async def _run_tell(turn: Turn, key: str, stored: DurableMessage) -> None:
-    activation, message = activation_of(turn), turn.message
+    activation = activation_of(turn)
+    message = turn.message
     method = activation.cls.method(stored.method)
     options: dict[str, Any] = {**(stored.options or {}), MIN_VERSION: stored.min_version}
     sender = Sender(stored.host, stored.sender, stored.epoch)
     if method.shared and stored.is_default:
         tell = Message("tell", stored.method, {**options, CARRIED: stored.carried}, sender)
-        tell.body, tell.came_at = stored.body, turn.started_at
+        tell.body = stored.body
+        tell.came_at = turn.started_at
         turn.on_closed.append(partial(_start_shared, turn, tell, method))
         return
-    message.sender, message.level, message.options = sender, stored.level, options
+    message.sender = sender
+    message.level = stored.level
+    message.options = options
     message.body = stored.body
-    request_id, fingerprint = options.get("request_id"), b""
+    request_id = options.get("request_id")
+    fingerprint = b""
     if request_id:
         message.method = stored.method
         until = activation.host.now() + COMMIT_TIMEOUT_S

@@ -65,7 +65,8 @@ def keep(
     group: Group, activation: Activation, turn: Turn, reminder: Reminder, retry: Retry | None
 ) -> None:
     """Write the row of a reminder that the turn sets. Raises `LimitExceeded`."""
-    carried, key = tracing.capture(), _key(activation, reminder.id)
+    carried = tracing.capture()
+    key = _key(activation, reminder.id)
     fields = None if retry is None else list(retry_fields(retry))
     before = _pending(group, turn, key)
     if not (carried or fields or before):

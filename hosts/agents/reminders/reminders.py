@@ -181,7 +181,8 @@ class Reminders(Deliveries):
             raise UsageError("a reminder must fire in a turn")
         later = due_times.after_firing(row, self.now_ms())
         turn.marks.append(["reminded", row.id, row.due_ms, later.due_ms])
-        holder, wall_ms = turn.activation, self._group.time.to_wall_ms(row.due_ms)
+        holder = turn.activation
+        wall_ms = self._group.time.to_wall_ms(row.due_ms)
         brought = metadata.kept(self._group, holder, row)
         if not delivery.why_dead:
             data = codec.read_value(row.data, "reminder", row.id) if row.data else None

@@ -59,7 +59,8 @@ class StoredDeadLetters:
     """Those dead letters, as one host sees them."""
 
     def __init__(self, context: AgentContext) -> None:
-        self._context, self._group = context, context.group
+        self._context = context
+        self._group = context.group
         self._listed: dict[str, str] = {}
         """The ID of each dead letter that was last listed -> the key of its row in `DEAD`."""
         self._dead_credit_rows = 0
@@ -86,7 +87,8 @@ class StoredDeadLetters:
         self._dead_credit_rows = min(0, self._dead_credit_rows + DEAD_ROWS)
         if self._dead_credit_rows:
             return
-        group, sizes = self._group, Counter[str]()
+        group = self._group
+        sizes = Counter[str]()
         for row in group.machine.kv_rows_reverse("", DEAD):
             self._dead_credit_rows -= 1
             if not self._dead_credit_rows % PAGE_ROWS:

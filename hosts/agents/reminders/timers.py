@@ -145,7 +145,8 @@ class Timers:
                 return
             timer.turns += 1
             self._counts["turns"] += 1
-            carried, timer.carried = timer.carried, tracing.without_trace(timer.carried)
+            carried = timer.carried
+            timer.carried = tracing.without_trace(timer.carried)
             with working(timer.activation, "timer", carried):
                 result = timer.work()
                 if inspect.isawaitable(result):

@@ -528,12 +528,14 @@ class AgentState(PublicApi, TypedKeys):
 
     async def read_hidden(self, key: str) -> bytes | None:
         """Read an internal key that is stored next to the agent's own keys."""
-        full, until = self._keys.prefix + key, self._plane.until(None)
+        full = self._keys.prefix + key
+        until = self._plane.until(None)
         return (await self._reads.view(full, "local", self._mine(), None, until)).value
 
     async def read_before_turn(self, full: str) -> bytes | None:
         """Read a key, given with its prefix, without the current turn's own writes."""
-        earlier, until = self._writing(full).earlier, self._plane.until(None)
+        earlier = self._writing(full).earlier
+        until = self._plane.until(None)
         return (await self._reads.view(full, "latest", earlier, None, until)).value
 
     async def write_hidden(self, key: str, data: bytes) -> None:

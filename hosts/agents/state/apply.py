@@ -72,7 +72,8 @@ def local_part(core: Keyspace, buffer: TurnBuffer, mark: TurnMark, *, again: boo
 
 def check_keys(core: Keyspace, part: LocalPart, turn_key: str) -> None:
     """Raise if a key would refuse its update: `UsageError`, `WrongType`, `ClockAhead`."""
-    prepare, name = core.plane.replica.writer.prepare, core.name
+    prepare = core.plane.replica.writer.prepare
+    name = core.name
     for key, _ in part.puts:
         prepare(name, key, REGISTER, core.floor(key))
     for key, kind, _ in part.operations:
@@ -87,7 +88,9 @@ def apply(core: Keyspace, part: LocalPart, turn_key: str, deps: dict[int, int] |
 
     `deps` lists the updates of other hosts that a reader must have seen.
     """
-    replica, name, floor = core.plane.replica, core.name, core.floor
+    replica = core.plane.replica
+    name = core.name
+    floor = core.floor
     for key, value in part.puts:
         replica.put(name, key, value, deps=deps, floor=floor(key), stamp=part.stamps.get(key, 0))
     for key, kind, ops in part.operations:

@@ -72,7 +72,9 @@ class BackupBarrier:
         """End the pause, and return whether it had lasted until now."""
         if self._by != by:
             return False
-        ended, self._by, self._ended = self._ended, 0, None
+        ended = self._ended
+        self._by = 0
+        self._ended = None
         self._timer.cancel()
         self._timer = NO_TIMER
         resolve(ended)

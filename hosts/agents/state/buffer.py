@@ -377,7 +377,8 @@ class TurnBuffer:
                 f"one turn can write at most {LARGE_BYTES_MAX} bytes of large values"
             )
         receipt = self.put(key, bytes(REFERENCE_BYTES), asked)  # reserves the room
-        self.strong[key], self.large = value, large
+        self.strong[key] = value
+        self.large = large
         return receipt
 
     def operate(
@@ -426,7 +427,8 @@ class TurnBuffer:
 
     def tell_all(self, messages: list[tuple[str, bytes]], namespace: str) -> None:
         """Like `tell` for each (key, message), but add none if one exceeds a limit."""
-        count, before = len(self.rows), self.strong_bytes
+        count = len(self.rows)
+        before = self.strong_bytes
         try:
             for key, message in messages:
                 self.tell(key, message, namespace)
@@ -503,7 +505,8 @@ class TurnBuffer:
         for key, draft in later.drafts.items():
             if self.drafts.setdefault(key, draft) is not draft:
                 self.drafts[key].absorb(draft)
-            self._dots, self.durable = later.dots, self.durable or later.durable
+            self._dots = later.dots
+            self.durable = self.durable or later.durable
         self.local_bytes += later.local_bytes
         self.op_bytes += later.op_bytes
         self.result_bytes += later.result_bytes
@@ -603,7 +606,8 @@ class TurnBuffer:
         """Discard the writes. This does not affect a commit whose outcome is unknown."""
         self.done = True
         self.strong.clear()
-        self.rows, self.large = [], None
+        self.rows = []
+        self.large = None
         self.outgoing.clear()
         self.puts.clear()
         while self.drafts:

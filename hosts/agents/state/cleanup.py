@@ -116,7 +116,8 @@ class Cleanup(TaskOwner):
         raise _nobody(scope)
 
     async def _clean_strong(self, core: Keyspace, scope: str) -> None:
-        machine, prefix = self._group.machine, scope + "/"
+        machine = self._group.machine
+        prefix = scope + "/"
         more = bool(machine.kv_range(prefix=prefix, ns=NAMESPACE, limit=1))
         while more:
             command = commands.delete_prefix(prefix, NAMESPACE)
@@ -126,7 +127,9 @@ class Cleanup(TaskOwner):
 
     async def _clean_local(self, core: Keyspace, scope: str) -> None:
         """Write tombstones to this host's replica, which replicates them to the other owners."""
-        replica, prefix, after = core.plane.replica, scope + "/", ""
+        replica = core.plane.replica
+        prefix = scope + "/"
+        after = ""
         while page := replica.keys_under(STORE, prefix, after, STEP_KEYS):
             core.plane.check()
             for key in page:
@@ -247,7 +250,8 @@ class StateSweeper(TaskOwner):
 
     async def _check_strong(self, before: int, alive: set[int], dead: set[str]) -> None:
         """Scan the strong plane, reading one key of each scope."""
-        start, scanned = "", 0
+        start = ""
+        scanned = 0
         while page := self._group.machine.kv_range(start=start, ns=NAMESPACE, limit=1):
             scope = page[0].key.partition("/")[0]
             if is_left(scope, before, alive):
@@ -259,7 +263,8 @@ class StateSweeper(TaskOwner):
 
     async def _check_local(self, before: int, alive: set[int], dead: set[str]) -> None:
         core = self._shared.core
-        replica, plane = core.plane.replica, core.plane
+        replica = core.plane.replica
+        plane = core.plane
         for partition in range(PARTITIONS):
             homes = plane.homes(partition, core.definition.replicas)
             here = [h for h in homes if h == plane.host_id or plane.context.is_up(h)]

@@ -126,5 +126,6 @@ class AgentCache:
     def _dependencies(self, depends_on: Sequence[Any]) -> list[Any]:
         if isinstance(depends_on, str | bytes):
             raise UsageError("depends_on must be a list of keys")
-        store, keys = self._progress.keyspace, self._progress.keys
+        store = self._progress.keyspace
+        keys = self._progress.keys
         return [(store, keys.full(one)) if isinstance(one, str) else one for one in depends_on]

@@ -93,7 +93,8 @@ class Committer:
             return False
         if buffer.release_receipt():  # the next turn may read it
             return False
-        is_strong, usage = buffer.has_strong, self._progress.usage
+        is_strong = buffer.has_strong
+        usage = self._progress.usage
         if not (is_strong or buffer.puts):
             return shared is not None
         if is_strong and shared is not None and not shared.has_strong:
@@ -175,7 +176,8 @@ class Committer:
                 self.on_step("asked")
                 committed = await self._commit_strong(buffer, local, marks, until)
                 buffer.has_effect = True
-                progress.usage.local, progress.usage.strong = used.local, used.strong
+                progress.usage.local = used.local
+                progress.usage.strong = used.strong
                 progress.usage.wrote(used.sizes)
                 self.on_step("strong")
             if local is not None:
@@ -191,7 +193,8 @@ class Committer:
 
     async def _catch_up(self, buffer: TurnBuffer, until: float) -> None:
         """Wait until this host has everything that the turn's sessions have written and seen."""
-        core, plane = self._core, self._plane
+        core = self._core
+        plane = self._plane
         for session in buffer.sessions:
             if not session.is_read:
                 await session.ready(plane.left(until))
@@ -214,7 +217,8 @@ class Committer:
 
     async def _upload(self, buffer: TurnBuffer, keys: Iterable[str], until: float) -> None:
         """Replace the large values in the buffer by references."""
-        plane, references = self._plane, dict[str, bytes]()
+        plane = self._plane
+        references = dict[str, bytes]()
         for key in keys:
             value = buffer.strong[key]
             assert value is not None
@@ -227,7 +231,8 @@ class Committer:
     ) -> CommitResult:
         progress = self._progress
         plane = self._plane
-        holder, name = progress.holder, progress.keyspace.name
+        holder = progress.holder
+        name = progress.keyspace.name
         if holder.degraded or plane.context.cut_off():
             raise NoQuorum(
                 f"agent {holder.name!r}: host {plane.host_id!r} cannot reach a majority, so "
@@ -279,7 +284,8 @@ class Committer:
         self, buffer: TurnBuffer, local: LocalPart, committed: CommitResult | None, until: float
     ) -> Update | None:
         """Apply the local part. Returns None if it was deferred, to be replayed from `~redo`."""
-        progress, holder = self._progress, self._progress.holder
+        progress = self._progress
+        holder = self._progress.holder
         if not holder.holds:
             if committed is None:
                 raise Fenced(

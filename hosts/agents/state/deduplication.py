@@ -163,7 +163,8 @@ class StoredResults:
         `names` has all names of a renamed method. Raises `NoQuorum`, `Overloaded`, `UsageError`.
         """
         progress = self._progress
-        agent, method = progress.keys.agent, message.method
+        agent = progress.keys.agent
+        method = message.method
         if progress.holder.degraded:
             raise NoQuorum(
                 f"agent {agent!r}, {method}: without a majority it is not known whether request "
@@ -184,7 +185,9 @@ class StoredResults:
             return Answer(codec.decode_marked(loaded(group.machine, answer)), *more[1:2])
         if message.has_option(IMPLICIT):  # the caller did not ask for this limit
             return None
-        kept, sizes, now_ms = self._kept, self._sizes, group.time.now_ms()
+        kept = self._kept
+        sizes = self._sizes
+        now_ms = group.time.now_ms()
         while kept and (kept[0][0] < now_ms or kept[0][1] not in sizes):
             sizes.discard(heapq.heappop(kept)[1])
         if len(sizes) >= REQUESTS_MAX or sizes.total_bytes >= REQUESTS_BYTES_MAX:
@@ -197,12 +200,15 @@ class StoredResults:
 
     async def keep(self, id_: str, value: object, turn: Turn, fingerprint: bytes = b"") -> None:
         """Add the result and the call's fingerprint to the turn's commit. Raises `UsageError`."""
-        method, options = turn.message.method, turn.message.options or {}
+        method = turn.message.method
+        options = turn.message.options or {}
         is_implicit = IMPLICIT in options
         kept_s = min(IMPLICIT_KEPT_S if is_implicit else KEPT_S, options.get("kept_s", KEPT_S))
         what = f"agent {self._progress.keys.agent!r}, {method}"
         answer = encoded(value, what, is_limited=not is_implicit)
-        group, key, sizes = self._progress.plane.group, self._key(id_), self._sizes
+        group = self._progress.plane.group
+        key = self._key(id_)
+        sizes = self._sizes
         end_ms = group.time.now_ms() + int(kept_s * 1000)
         buffer = cast(_StateHolder, turn.activation).state.begin(turn)
         if is_implicit and len(answer) > VALUE_BYTES_MAX:

@@ -62,7 +62,8 @@ def free_later(progress: Progress, key: str) -> None:
 
 async def _free_all(progress: Progress) -> None:
     """Retry until the activation ends. The next one finds what is left when it counts its state."""
-    plane, failures = progress.plane, 0
+    plane = progress.plane
+    failures = 0
     while progress.deleted and not progress.is_closed:
         key, deleted = next(iter(progress.deleted.items()))
         record = progress.keyspace.record(key)

@@ -30,6 +30,7 @@ def has_strong_value(state: AgentState, key: str) -> bool:
 
 def delete_events(state: AgentState, log: str, numbers: Iterable[int]) -> None:
     """In a turn: delete events of a strong log. Its readers must not ask for them again."""
-    buffer, keys = state._writing_alone(log), LogKeys(log, state._keys.prefix)
+    buffer = state._writing_alone(log)
+    keys = LogKeys(log, state._keys.prefix)
     for number in numbers:
         buffer.put(keys.event(STRONG, number), None, WriteSpec("strong"))

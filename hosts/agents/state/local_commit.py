@@ -29,9 +29,13 @@ def apply_quickly(progress: Progress, buffer: TurnBuffer) -> Update | None:
         or not progress.holder.holds
     ):
         return None
-    core, replica = progress.keyspace, progress.plane.replica
-    name, read, prefix_bytes = core.name, replica.read, len(progress.keys.prefix)
-    used, updates = usage.local + buffer.op_bytes, 1 + len(buffer.puts)
+    core = progress.keyspace
+    replica = progress.plane.replica
+    name = core.name
+    read = replica.read
+    prefix_bytes = len(progress.keys.prefix)
+    used = usage.local + buffer.op_bytes
+    updates = 1 + len(buffer.puts)
     prepare = replica.writer.prepare
     floors: dict[str, int] = {}
     for key, value in buffer.puts.items():

@@ -174,7 +174,8 @@ class Progress:
         It needs this host's, another owner's, and as many reachable ones as make a majority. 0
         stands for an update that came from another owner's disk before this activation.
         """
-        plane, replica = self.plane, self.plane.replica
+        plane = self.plane
+        replica = self.plane.replica
         if not seq or replica.durable < seq:
             return bool(seq)
         copies = len(replica.holders(self.keyspace.name, self.keys.turns, seq)) - 1

@@ -45,7 +45,8 @@ async def check_usage(progress: Progress, buffer: TurnBuffer) -> StateUsage:
         if progress.is_home and usage.worth_counting(now):
             usage.local = await _count_local(progress)
             usage.strong = await _count_strong(progress)
-            usage.counted_bytes, usage.counted_s = usage.total, now
+            usage.counted_bytes = usage.total
+            usage.counted_s = now
             after = _after(progress, buffer)
             total = after.local + after.strong
         for key, value in buffer.puts.items():
@@ -60,9 +61,13 @@ async def check_usage(progress: Progress, buffer: TurnBuffer) -> StateUsage:
 
 
 def _after(progress: Progress, buffer: TurnBuffer) -> StateUsage:
-    usage, core, prefix = progress.usage, progress.keyspace, len(progress.keys.prefix)
-    local, strong = usage.local, usage.strong
-    read, name = progress.plane.replica.read, core.name
+    usage = progress.usage
+    core = progress.keyspace
+    prefix = len(progress.keys.prefix)
+    local = usage.local
+    strong = usage.strong
+    read = progress.plane.replica.read
+    name = core.name
     for key, value in buffer.puts.items():
         if value is not None:
             local += len(key) - prefix + len(value)
@@ -100,8 +105,11 @@ def _state_bytes(state: KeyState | None, key_bytes: int) -> int:
 
 async def _count_local(progress: Progress) -> int:
     """Count the bytes of the agent's keys in this host's replica that no strong write hides."""
-    replica, name, prefix = progress.plane.replica, progress.keyspace.name, progress.keys.prefix
-    total, after = 0, ""
+    replica = progress.plane.replica
+    name = progress.keyspace.name
+    prefix = progress.keys.prefix
+    total = 0
+    after = ""
     while True:
         page = replica.keys_under(name, prefix, after, PAGE_KEYS)
         for key in page:
@@ -128,7 +136,8 @@ async def _count_strong(progress: Progress) -> int:
 
     Deleted values that an earlier activation could not free are freed now, and are not counted.
     """
-    machine, prefix = progress.plane.group.machine, progress.keys.prefix
+    machine = progress.plane.group.machine
+    prefix = progress.keys.prefix
     if not progress.plane.strong.has_any(progress.keyspace.name):
         return 0
     total = 0

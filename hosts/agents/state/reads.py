@@ -137,7 +137,8 @@ class StateReads:
     async def _newest(
         self, key: str, level: ReadLevel, buffer: TurnBuffer | None, until: float, among: Among
     ) -> View:
-        progress, core = self._progress, self._core
+        progress = self._progress
+        core = self._core
         if buffer is not None:
             found, value = buffer.shown(key)
             if found:
@@ -168,7 +169,8 @@ class StateReads:
 
     def _view_here(self, key: str) -> View:
         """Read this host's copy. A small strong value is cached, since only the agent writes it."""
-        progress, core = self._progress, self._core
+        progress = self._progress
+        core = self._core
         views = progress.strong_views
         if views is None or progress.holder.degraded or self._plane.replica.read(core.name, key):
             return core.view(key)

@@ -98,7 +98,8 @@ class Recovery:
 
         Those turns may have strong CRDT updates, which only the other members have.
         """
-        context, members = self._context, self._context.members()
+        context = self._context
+        members = self._context.members()
         heard = [
             m for m in members if m == context.host_id or (context.is_up(m) and m not in silent)
         ]
@@ -112,13 +113,15 @@ class Recovery:
 
     async def gather(self, scope: str, until: float) -> RecoveryResult:
         """Merge the reachable members' updates of a scope that this host lacks."""
-        context, plane = self._context, self._shared.request_handler.plane
+        context = self._context
+        plane = self._shared.request_handler.plane
         until = min(until, plane.clock.monotonic() + BARRIER_S)
         peers = [p for p in context.members() if p != context.host_id and context.is_up(p)]
         answers = await asyncio.gather(
             *(self._rpc.ask(peer, scope, until) for peer in peers), return_exceptions=True
         )
-        states, missing = 0, list[str]()
+        states = 0
+        missing = list[str]()
         for peer, answer in zip(peers, answers, strict=True):
             if isinstance(answer, QuorateError):
                 missing.append(peer)
@@ -151,7 +154,9 @@ class Recovery:
 
     async def _recover_elsewhere(self, progress: Progress, until: float) -> None:
         """Make all reachable owners gather updates, and continue from their latest marker."""
-        plane, core, keys = progress.plane, progress.keyspace, progress.keys
+        plane = progress.plane
+        core = progress.keyspace
+        keys = progress.keys
         owners = plane.nearest(core.homes(keys.turns))
         answers = await asyncio.gather(
             *(self._ask_to_gather(owner, keys.scope, until) for owner in owners),

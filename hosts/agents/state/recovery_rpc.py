@@ -106,7 +106,8 @@ class RecoveryRpc:
         self, peer: str, together: list[_PendingRequest]
     ) -> list[_PendingRequest]:
         """Send one batched request, and return the scopes that have more pages."""
-        context, plane = self._context, self._plane()
+        context = self._context
+        plane = self._plane()
         left_s = max(asked.until for asked in together) - context.group.clock.monotonic()
         if left_s <= 0:
             raise Timeout(f"host {peer!r} could not be asked before the deadline")
@@ -133,7 +134,8 @@ class RecoveryRpc:
         self._counts["recovery_answers"] += 1
         try:
             scopes, known = args
-            vector, left_bytes = vector_of(known), PAGE_BYTES_MAX
+            vector = vector_of(known)
+            left_bytes = PAGE_BYTES_MAX
             answer: list[Any] = []
             for scope, after in cast("list[Any]", scopes)[:SCOPES_MAX]:
                 if left_bytes <= 0:
@@ -182,14 +184,16 @@ def page(
         place: Place | None = START
         if inside:
             first, second, third = map(int, inside.split(","))
-            place, inside = (first, second, third), ""
+            place = (first, second, third)
+            inside = ""
         while place is not None and state is not None and beyond(state, vector):
             if size_bytes >= bytes_max:
                 return rows, f"{key}{INSIDE}{place[0]},{place[1]},{place[2]}", size_bytes
             if is_long(state, PAGE_BYTES_MAX):
                 wire, place = part_of(state, bytes_max - size_bytes, place, known(state, vector))
             else:
-                wire, place = state.wire(), None
+                wire = state.wire()
+                place = None
             size_bytes += len(key) + len(codec.dumps(wire))
             rows.append([key, wire])
         last = key

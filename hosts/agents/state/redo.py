@@ -51,7 +51,8 @@ async def plan_redo(
         LimitExceeded: The updates do not fit in one record.
         Overloaded: The records were still full at the deadline.
     """
-    plane, keys = progress.plane, progress.keys
+    plane = progress.plane
+    keys = progress.keys
     floor = progress.keyspace.floor
     floors = [max(stamps.get(key, 0), floor(key) + (key in stamps)) for key, _ in local.puts]
     entry = as_redo(local, plane.host_id, keys.prefix, floors).stored()
@@ -69,7 +70,8 @@ async def plan_redo(
 
 
 def _plan(progress: Progress, entry: StoredRedo) -> RedoPlan | None:
-    key_of, (sizes, seq) = progress.keys.redo_record, progress.closed_redo
+    key_of = progress.keys.redo_record
+    sizes, seq = progress.closed_redo
     last = len(sizes)
     entries = (*progress.kept_redo(), entry)
     data = encode_redo(entries)

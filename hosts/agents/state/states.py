@@ -96,7 +96,8 @@ class AgentStates:
         )
 
     def _on_closed(self, progress: Progress) -> None:
-        scope, open_here = progress.keys.scope, self.shared.open_here
+        scope = progress.keys.scope
+        open_here = self.shared.open_here
         if open_here.get(scope) is progress:
             del open_here[scope]
             progress.plane.replica.key_states.store(STORE).unpin(progress.keys.turns)

@@ -46,9 +46,11 @@ class CommitResolver:
             progress.on_redone()
 
     async def _rebind(self, until: float) -> None:
-        progress, plane = self._progress, self._progress.plane
+        progress = self._progress
+        plane = self._progress.plane
         holder = progress.holder
-        epoch, last = holder.epoch, None
+        epoch = holder.epoch
+        last = None
         while holder.epoch == epoch:
             left_s = until - plane.clock.monotonic()
             if left_s <= 0:
@@ -82,7 +84,8 @@ class CommitResolver:
                 await self._do(one, until)
 
     async def _do(self, one: Redo, until: float) -> None:
-        progress, plane = self._progress, self._progress.plane
+        progress = self._progress
+        plane = self._progress.plane
         part = apply.from_redo(progress.keyspace, one, progress.keys.prefix)
         if not progress.is_home:
             for key in (*(put.key for put in part.puts), *(d.key for d in part.deltas)):
