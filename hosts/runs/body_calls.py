@@ -57,7 +57,9 @@ class BodyCalls(IdempotentAttempt):
         self, scope: BodyScope, group: GroupTransport | None, owner: str, retry_id: str
     ) -> None:
         super().__init__(owner, "")
-        self.scope, self._group, self._retry_id = scope, group, retry_id
+        self.scope = scope
+        self._group = group
+        self._retry_id = retry_id
         self._reads: dict[tuple[str, str], dict[str, StepRow]] = defaultdict(dict)
         """The reads that are not recorded yet, by the namespace or store and the key."""
         self._reads_bytes = 0

@@ -52,9 +52,11 @@ class CallMatcher:
         retries: int,
         on_other_content: Callable[[str], None],
     ) -> None:
-        self._history, self._scheduler = history, scheduler
+        self._history = history
+        self._scheduler = scheduler
         self._on_other_content = on_other_content
-        self._retries, self._links = retries, _links(rows)
+        self._retries = retries
+        self._links = _links(rows)
         self._untaken: dict[str, dict[str, None]] = defaultdict(dict)
         """The names of the records that no call has got yet, by content and in their order."""
         for name, (link, _) in sorted(self._links.items(), key=lambda item: item[1][1]):
@@ -64,13 +66,15 @@ class CallMatcher:
 
     def position(self, label: str) -> str:
         """Count a call with this label, and return a name that every replay gives it."""
-        strand, error = self._scheduler.current, sys.exception()
+        strand = self._scheduler.current
+        error = sys.exception()
         handling = type(error).__name__ if error else strand and strand.cleans_up
         return f"{label}#{strand.lineage.path(f'{label} {handling}')[0] if strand else 0:015x}"
 
     def name(self, label: str, content: str) -> tuple[str, Link | None]:
         """Return the name of the next call, and its link unless the journal cannot take it."""
-        history, strand = self._history, self._scheduler.current
+        history = self._history
+        strand = self._scheduler.current
         is_clean_up = sys.exception() is not None or bool(strand and strand.cleans_up)
         place = HistoryPoint(history.after_step, history.position, history.code, is_clean_up)
         name = self.position(label)

@@ -138,7 +138,8 @@ class StepScope:
     """The calls of one attempt of a step."""
 
     def __init__(self, children: Children, job: RunningStep) -> None:
-        self.children, self._job = children, job
+        self.children = children
+        self._job = job
         self._request_id = children.journal.request_id(job.name)
         self._counts: Counter[str] = Counter()
         self.started: dict[str, tuple[str, Child]] = {}
@@ -222,7 +223,8 @@ class StepScope:
     def _check_deadlock(self, child: Child) -> None:
         activation = self.children.activation
         method = activation.host.services.method_of(child.agent, child.method)
-        machine, id_ = activation.host.context.group.machine, self.children.journal.id
+        machine = activation.host.context.group.machine
+        id_ = self.children.journal.id
         if method and method.policy.exclusive and holder_awaits(machine, child.agent, id_):
             raise UsageError(
                 f"run {id_!r} cannot await the exclusive method {child.method!r} of agent "
@@ -268,7 +270,9 @@ class BodyScope:
     """The calls of one execution of a body. Its methods are documented in `StepScope`."""
 
     def __init__(self, body: Body, run: RunRow, rows: Mapping[str, StepRow]) -> None:
-        self._body, self._run, self.rows = body, run, rows
+        self._body = body
+        self._run = run
+        self.rows = rows
         self.check_call = body.check_call
         self.children: Children | None = None
         """Makes the calls, unless this execution writes nothing."""
@@ -344,7 +348,8 @@ class BodyScope:
 
     def _position(self, label: str, content: str | None = None) -> str:
         """Return the name that the journal has, or will have, for the position of the next call."""
-        strand, name = self._body.sequencer.scheduler.current, self._next(label)[1]
+        strand = self._body.sequencer.scheduler.current
+        name = self._next(label)[1]
         path = strand.lineage.path(label, peek=True)[0] if strand else 0
         if name in self._taken:  # `wait_for` on another Python shifts the calls of a task
             name = f"{label}#{path:015x}"

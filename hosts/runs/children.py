@@ -107,7 +107,8 @@ class Children:
     """The children of one execution of a run."""
 
     def __init__(self, activation: Activation, journal: Journal) -> None:
-        self.activation, self.journal = activation, journal
+        self.activation = activation
+        self.journal = journal
         self._context = activation.host.context
         self._group = self._context.group
         self._machine = self._group.machine
@@ -151,7 +152,8 @@ class Children:
 
     def enqueue(self, name: str, attempt: Callable[[], Awaitable[bool]]) -> asyncio.Task[None]:
         """Repeat `attempt` until it returns True, after the earlier operations on this link."""
-        earlier, carried = self.pending.get(name), tracing.capture()
+        earlier = self.pending.get(name)
+        carried = tracing.capture()
 
         async def work() -> None:
             if earlier is not None:
@@ -251,13 +253,15 @@ class Children:
 
     async def retry_independent(self, name: str, failures: int) -> None:
         """Retry a failed independent run, if a later attempt of its parent or step awaits it."""
-        link, retries = self.link(name), self.journal.run.retries
+        link = self.link(name)
+        retries = self.journal.run.retries
         if link is not None and link.independent and _attempt_of(link) < (retries, failures):
             link = link._replace(retries=retries, failures=failures, awaited=True)
             await self.start(name, link, Child())
 
     async def _try_start(self, name: str, link: Link, call: Child) -> bool:
-        parent, stored = self.journal.id, self.link(name)
+        parent = self.journal.id
+        stored = self.link(name)
         if stored is not None and stored.child:
             if _attempt_of(stored) == _attempt_of(link):
                 return True
@@ -307,7 +311,8 @@ class Children:
         """Refuse a new call with another run's ID, or warn if only their parents differ."""
         fingerprint = self._runs.fingerprint(record.key, call.body, b"")
         refuse_reuse(self._machine, record.key, child, call.body, fingerprint)
-        journal, parent = self.journal, find_run(self._group, self.journal.id)[0]
+        journal = self.journal
+        parent = find_run(self._group, self.journal.id)[0]
         if not child.parent or call.independent:
             return
         is_current = child_links.is_current_child(self._machine, parent, record)
@@ -325,7 +330,9 @@ class Children:
     async def _retry(
         self, record: KvRecord, link: Link, body: bytes, same: list[Command], put: Command
     ) -> None:
-        id_, child, now_ms = record.key, read_run(record.value), self.journal.now_ms()
+        id_ = record.key
+        child = read_run(record.value)
+        now_ms = self.journal.now_ms()
         if is_being_deleted(self._machine, id_):
             raise NotFound(f"the child run {id_!r} is being deleted, so it cannot be retried")
         uploads = [await self._group.large.upload(body)] if len(body) > VALUE_BYTES_MAX else []
@@ -356,7 +363,8 @@ class Children:
         """
         if name in self.pending:
             await asyncio.wait([self.pending[name]])
-        link, group = self.link(name), self._group
+        link = self.link(name)
+        group = self._group
         assert link is not None
         until_ms = FOREVER_MS if timeout_s is None else link.at_ms + int(timeout_s * 1000)
         if job is not None:
@@ -390,7 +398,9 @@ class Children:
         """Cancel a child, if it was started, is attached and has not ended."""
 
         async def attempt() -> bool:
-            link, parent, now_ms = self.link(name), self.journal.id, self.journal.now_ms()
+            link = self.link(name)
+            parent = self.journal.id
+            now_ms = self.journal.now_ms()
             command = link and child_links.cancellation(self._machine, parent, name, link, now_ms)
             return command is None or await self._propose(*command)
 
@@ -414,7 +424,8 @@ class Children:
 
     def tell(self, name: str, link: Link, tell: Tell) -> None:
         """Send a tell in a turn of the agent whose commit stores the link, unless it exists."""
-        activation, link = self.activation, link._replace(path=self.paths.get(name))
+        activation = self.activation
+        link = link._replace(path=self.paths.get(name))
 
         async def turn(_: object) -> None:
             await activation.state.settled()  # an earlier turn's outcome may have been unknown

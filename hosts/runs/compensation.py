@@ -48,7 +48,8 @@ def steps_to_undo(journal: Journal, asked: Mapping[str, StepCall]) -> list[str]:
 
 def _children_to_undo(activation: Activation, work: StepRunner) -> dict[str, StepCall]:
     """Return an undo for each attached child with a failed undo, so that the parent shows it."""
-    group, journal = activation.host.context.group, work.children.journal
+    group = activation.host.context.group
+    journal = work.children.journal
 
     async def undo(link: Link, child: RunHandleService) -> None:
         if link.retries < journal.run.retries:  # the parent has ended before, so retry the undo

@@ -42,7 +42,8 @@ class Admissions(LeaderTask):
         """Note the runs with a key that the applied entry has changed."""
         if not self._group.leads:
             return
-        events, was_idle = self._group.machine.entry_events, not self._changed
+        events = self._group.machine.entry_events
+        was_idle = not self._changed
         self._note(changed_keys(events, RUNS) + changed_keys(events, concurrency_keys.PLACES))
         if was_idle and self._changed:
             self._group.scheduler.call_soon(self.on_beat)
@@ -60,7 +61,8 @@ class Admissions(LeaderTask):
     def _round(self) -> Coroutine[Any, Any, None] | None:
         if self._term != self._group.term:
             has_places = self._group.machine.kv_range(ns=concurrency_keys.PLACES, limit=1)
-            self._term, self._review_from = self._group.term, "" if has_places else None
+            self._term = self._group.term
+            self._review_from = "" if has_places else None
         return self._admit_all() if self._has_work() else None
 
     def _has_work(self) -> bool:

@@ -42,14 +42,16 @@ async def start_next_generation(machine: Machine, journal: Journal) -> None:
     Raises:
         Fenced: The agent has left this host.
     """
-    id_, key = journal.id, step_key(journal.id, CONTINUE)
+    id_ = journal.id
+    key = step_key(journal.id, CONTINUE)
     decision = machine.kv_get(key, STEPS)
     if decision is None:
         return
     # These transactions are not fenced: this comparison keeps them out of the next generation.
     guard = commands.compare(key, "create", "=", decision.create_revision, ns=STEPS)
     while (now := machine.kv_get(key, STEPS)) and now.create_revision == decision.create_revision:
-        run, record = journal.run, machine.kv_get(id_, RUNS)
+        run = journal.run
+        record = machine.kv_get(id_, RUNS)
         assert record is not None
         *earlier, last = batches(list(_deletions(machine, id_, run.generation)))
         for writes in earlier:
@@ -76,7 +78,8 @@ def _deletions(machine: Machine, id_: str, generation: int) -> Iterator[list[com
     for record in machine.kv_rows(prefix, STEPS):
         if record.key in kept:
             continue
-        row, writes = read_step(record.value), journal_row_deletion(machine, record)
+        row = read_step(record.value)
+        writes = journal_row_deletion(machine, record)
         if row is not None and row.mail.startswith(f"{prefix}="):  # sent with a request id
             writes.append(commands.put(row.mail, RECEIVED, ns=MAIL))
         elif row is not None and row.mail:

@@ -41,8 +41,10 @@ def has_messages(group: Group, id_: str, run: RunRow, count: int) -> bool:
 
     Each message raises the version of the run's open row, so that version bounds their number.
     """
-    machine, known = group.machine, _messages.setdefault(group, {})
-    listed, record = machine.kv_get(open_key(run.agent, id_), OPEN_RUNS), machine.kv_get(id_, RUNS)
+    machine = group.machine
+    known = _messages.setdefault(group, {})
+    listed = machine.kv_get(open_key(run.agent, id_), OPEN_RUNS)
+    record = machine.kv_get(id_, RUNS)
     if listed is not None and record is not None:
         created, offset = known.get(id_, (record.create_revision, 0))
         if created == listed.create_revision and listed.version + offset < count:
@@ -71,7 +73,9 @@ def events_since(machine: Machine, revision: int, id_: str, most: int) -> list[E
 
 def count_steps(group: Group, id_: str) -> int:
     """Return the number of finished steps of a run."""
-    machine, known, prefix = group.machine, _steps.setdefault(group, {}), f"{id_}*"
+    machine = group.machine
+    known = _steps.setdefault(group, {})
+    prefix = f"{id_}*"
     revision, count = known.pop(id_, (0, 0))
     events = events_since(machine, revision, id_, count) if count else None
     if events is not None and all(event.kind == "kv.put" for event in events):

@@ -34,7 +34,8 @@ class DoubtfulSteps:
     """The reports of one execution of a run. Its coroutines raise `Fenced`."""
 
     def __init__(self, group: Group, journal: Journal) -> None:
-        self._group, self._journal = group, journal
+        self._group = group
+        self._journal = journal
 
     def inherited(self, name: str) -> str:
         """Return the doubt that earlier executions have left about a step, or ""."""

@@ -41,7 +41,8 @@ async def dry_run(
     if run.cancelled or run.error is not None:
         return "", ""  # it is undone from the journal, whatever the code is
     if CONTINUE in steps:
-        run, steps = run._replace(body=steps[CONTINUE].value), {}
+        run = run._replace(body=steps[CONTINUE].value)
+        steps = {}
     body = Body(
         cls, id_, run, steps, asyncio.get_running_loop().time, None, partial(loaded, machine)
     )

@@ -96,7 +96,8 @@ class RunExecution:
         self._context = activation.host.context
         self._group = self._context.group
         self._now = self._group.clock.monotonic
-        self._on_over, self._known_patches = on_over, known_patches
+        self._on_over = on_over
+        self._known_patches = known_patches
         self._left = False
         self._replayed_rows = len(journal.steps)
         self._work = StepRunner(activation, journal)
@@ -186,7 +187,8 @@ class RunExecution:
         """Take back the timeout that ends the run, if its message was accepted in the meantime."""
         if body.sequencer.final_timeout is None:
             return False
-        journal, (name, messages) = self.journal, body.sequencer.final_timeout
+        journal = self.journal
+        name, messages = body.sequencer.final_timeout
         await journal.keep_step(ENDING, journal.plain_row())
         if messages.isdisjoint(self._unreceived_names()):
             return False
@@ -231,7 +233,9 @@ class RunExecution:
 
     async def _execute(self) -> tuple[Body, Outcome]:
         """Execute the body, and return when none of its rows is still being committed."""
-        activation, journal, run = self.activation, self.journal, self.journal.run
+        activation = self.activation
+        journal = self.journal
+        run = self.journal.run
         executor = self._executor = LiveExecutor(activation, journal, self._work)
         # A run that is being undone is replayed only to learn its undo functions.
         live = executor if run.error is None else None
@@ -307,7 +311,8 @@ class RunExecution:
         return as_agent_error(error)
 
     def _cancellation(self, outcome: Outcome) -> Cancelled:
-        text, error = f"run {self.id!r} was cancelled", outcome.error
+        text = f"run {self.id!r} was cancelled"
+        error = outcome.error
         if outcome.mismatch:
             text += f"; its own clean-up did not run, because {outcome.mismatch[:REASON_CHARS_MAX]}"
         elif self._unfinished:
@@ -317,7 +322,8 @@ class RunExecution:
         return Cancelled(text)
 
     def _failed(self, body: Body, outcome: Outcome, error: QuorateError) -> RunRow:
-        run, position = self.journal.run, body.history.position
+        run = self.journal.run
+        position = body.history.position
         if outcome.mismatch:  # the body did not get to see what it had handled before
             position = max((row.number for row in self.journal.steps.values()), default=0)
         handled = position if run.cancelled else body.history.last_asked
@@ -325,7 +331,8 @@ class RunExecution:
         return run._replace(error=with_traceback(error), causes=causes, suspended="")
 
     async def _fail(self, body: Body | None, run: RunRow) -> None:
-        journal, failure = self.journal, run.error
+        journal = self.journal
+        failure = run.error
         assert failure is not None
         undos = {} if body is None else body.undos
         if steps_to_undo(journal, undos) or open_children(self._group.machine, self.id):
@@ -377,7 +384,8 @@ class RunExecution:
         self, reason: str, bug: BaseException | None, *, awaits_move: bool = False
     ) -> None:
         """Record the reason if it is new, or if somebody waits for it to be confirmed."""
-        journal, run = self.journal, self.journal.run
+        journal = self.journal
+        run = self.journal.run
         if run.is_over or (reason == run.suspended and not journal.was_woken()):
             return
         changed_ms = run.changed_ms if run.suspended else journal.now_ms()
@@ -393,7 +401,8 @@ class RunExecution:
 
     def on_notification(self, messages: Iterable[str] | None = ()) -> None:
         """The run was cancelled, or sent messages: their keys, or None if those are unknown."""
-        body, executor = self._body, self._executor
+        body = self._body
+        executor = self._executor
         if body is None or executor is None:
             return
         executor.on_messages(messages)  # also after the body's end, for `_takes_late_message`

@@ -74,7 +74,9 @@ class LiveExecutor:
     sequencer: Sequencer
 
     def __init__(self, activation: Activation, journal: Journal, work: StepRunner) -> None:
-        self._activation, self._journal, self._work = activation, journal, work
+        self._activation = activation
+        self._journal = journal
+        self._work = work
         self._loop = activation.host.context.loop
         self._waits = Waits(activation.host.context, journal, lambda: self.sequencer.wake())
         work.has_timeout = partial(_has_timeout, self._waits)
@@ -158,7 +160,8 @@ class LiveExecutor:
             wait.is_ephemeral = is_timer and not wait.has_row and self._counts[True] > TIMERS_MAX
             request.on_cancel = lambda _: self._cancel_wait(wait)
             return
-        make_row, discard_row = partial(self._step_row, request), partial(self._discard, request)
+        make_row = partial(self._step_row, request)
+        discard_row = partial(self._discard, request)
         job = RunningStep(request.name, request.call, request.check, make_row, discard_row)
         request.on_cancel = lambda _: job.interrupt()
         self._jobs[job] = None  # an eager task may end before `create_task` returns
@@ -213,7 +216,9 @@ class LiveExecutor:
         User code can cancel its task, leave it marked as cancelling, and change its context. So
         after any other outcome, a new task takes over and gives each further attempt its own.
         """
-        work, task, context = self._work, asyncio.current_task(), copy_context()
+        work = self._work
+        task = asyncio.current_task()
+        context = copy_context()
         if task is None or not (work.is_plain(job) and work.try_enter(job)):
             await self._do(job, request, partial(self._do_all, job))
             return
@@ -274,12 +279,14 @@ class LiveExecutor:
             self._discard(request)
         else:  # without a number, its turn has found a row that was committed earlier
             slot = self._numbered.pop(request, None) or self._reserve(request, _State.WRITING, None)
-            slot.state, slot.row = _State.COMMITTED, row
+            slot.state = _State.COMMITTED
+            slot.row = row
         self.sequencer.wake()
 
     def _step_row(self, request: Request, value: bytes, error: list[Any] | None) -> StepRow:
         slot = self._numbered[request] = self._reserve(request, _State.WRITING, None)
-        row, call = self._row(slot, value, error), request.call
+        row = self._row(slot, value, error)
+        call = request.call
         if call is None or call.undo is None or not value:
             return row
         name = partial(reference, self._activation, self._journal.run.method)
@@ -323,7 +330,9 @@ class LiveExecutor:
 
     def _write(self, wait: Wait, row: StepRow | None, then: Callable[[], object] = tuple) -> None:
         """Write or erase the row of a wait, after its earlier writes."""
-        name, earlier, journal = self._waits.name(wait.request), wait.write, self._journal
+        name = self._waits.name(wait.request)
+        earlier = wait.write
+        journal = self._journal
 
         async def write() -> None:
             if earlier is not None:
@@ -334,7 +343,8 @@ class LiveExecutor:
         wait.has_row, wait.write = row is not None, self._spawn(write())
 
     def _cancel_wait(self, wait: Wait) -> None:
-        request, scheduler = wait.request, self.sequencer.scheduler
+        request = wait.request
+        scheduler = self.sequencer.scheduler
         if wait not in self._waits.open or scheduler.closed:
             return
         self._waits.remove(wait)
@@ -348,14 +358,18 @@ class LiveExecutor:
             self._counts[is_timer] -= 1
 
     def _end_wait(self, slot: _Slot, wait: Wait) -> None:
-        request, value, error, key = slot.request, _NONE, None, ""
+        request = slot.request
+        value = _NONE
+        error = None
+        key = ""
         if request.kind == "receive" and not request.done():
             if messages := self._waits.mailbox.of(request.of):
                 key, value = messages.popleft()
             elif self._waits.is_over(wait):
                 seconds = (request.recorded and request.recorded.seconds) or request.seconds
                 late = f"no {request.of!r} was sent within {seconds:g} s"
-                value, error = b"", error_parts(Timeout(f"run {self._journal.id!r}: {late}"))
+                value = b""
+                error = error_parts(Timeout(f"run {self._journal.id!r}: {late}"))
             else:  # an earlier receive took the message
                 slot.state = _State.DROPPED
                 self._waits.requeue(wait)
@@ -454,7 +468,8 @@ class LiveExecutor:
         """Cancel everything at once, because the run leaves this host."""
         self._waits.stop()
         for job in self._jobs:
-            job.wanted, job.abandoned = False, True
+            job.wanted = False
+            job.abandoned = True
             self._work.release(job)
         for task in self.tasks():
             task.cancel()

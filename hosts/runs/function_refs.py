@@ -31,7 +31,8 @@ def reference(activation: Activation, method: str, function: Callable[..., Any])
 
 
 def _candidates(activation: Activation, method: str, function: Any) -> Iterator[str]:
-    name, owner = getattr(function, "__name__", ""), getattr(function, "__self__", None)
+    name = getattr(function, "__name__", "")
+    owner = getattr(function, "__self__", None)
     if owner is activation.agent:
         yield f"self:{name}"
     yield f"{getattr(function, '__module__', '')}:{getattr(function, '__qualname__', '')}"
@@ -51,7 +52,8 @@ def resolve(activation: Activation, text: str) -> Callable[..., Any] | None:
     root, _, path = text.partition(":")
     found: Any = sys.modules.get(root)
     if root == "self":
-        found, path = activation.agent, activation.cls.renamed.get(path, path)
+        found = activation.agent
+        path = activation.cls.renamed.get(path, path)
     for name in path.split("."):
         found = getattr(found, name, None) if found is not None else None
     return found if callable(found) else None

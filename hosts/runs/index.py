@@ -107,7 +107,8 @@ class _Orders:
 
     def timed(self, wanted: Filter, before: str = "") -> tuple[SortedEntries, Span]:
         """Return where the runs of the filter's agent and times are, up to a position."""
-        start, stop = _digits(wanted.since_ms), _digits(wanted.until_ms)
+        start = _digits(wanted.since_ms)
+        stop = _digits(wanted.until_ms)
         stop = min(stop, before or stop)
         if wanted.agent:
             return self.by_agent, (f"{wanted.agent}*{start}", f"{wanted.agent}*{stop}")
@@ -200,14 +201,16 @@ class RunIndex:
                     "count or to sort by time: list them by ID, or only those that have not ended"
                 )
             if ended and not self._covers_ended:
-                self._covers_ended, self._build_from = True, ""
+                self._covers_ended = True
+                self._build_from = ""
             if not next(slices, False):
                 return
             yield
 
     def _slices(self) -> Iterator[bool]:
         """Do a slice of work for each item. Changes that arrive meanwhile are left for later."""
-        goal, work = self._refreshed + len(self._changed), 0
+        goal = self._refreshed + len(self._changed)
+        work = 0
         while True:
             if self._covers_ended and self._size > INDEXED_RUNS_MAX:
                 self._clear()
@@ -258,7 +261,8 @@ class RunIndex:
         run = stored_run(machine, id_)
         if run is None or (run.is_over and not self._covers_ended):
             return
-        entry, due_ms = entry_of(id_, run), due_of(machine, id_, run)
+        entry = entry_of(id_, run)
+        due_ms = due_of(machine, id_, run)
         waits = False
         if due_ms:
             due = self._due[id_] = _digits(due_ms) + id_
@@ -270,7 +274,8 @@ class RunIndex:
 
     def _follow_time(self) -> int:
         """Refile some runs whose time has come, or is ahead again. Return their number."""
-        old, new = self._waiting_from, _digits(self._group.time.now_ms() + 1)
+        old = self._waiting_from
+        new = _digits(self._group.time.now_ms() + 1)
         span = min(old, new), max(old, new)
         passed = self._by_due.take(span, SLICE_RUNS, reverse=new < old)
         if len(passed) == SLICE_RUNS:

@@ -85,7 +85,8 @@ class Journal:
         self._loaded: list[int] = []
         for row in self._machine.kv_rows(f"{id_}*", STEPS):
             self._loaded.append(row.mod_revision)
-            name, step = row.key[len(id_) + 1 :], read_step(row.value)
+            name = row.key[len(id_) + 1 :]
+            step = read_step(row.value)
             if step is not None and name.startswith(FAILED):
                 count, due_ms = codec.decode_value(step.value)
                 self.failures[name.removeprefix(FAILED)] = count, due_ms
@@ -262,10 +263,13 @@ class Journal:
     async def _commit(
         self, writes: Callable[[bytes], Writes], large: bytes = b"", may_give_up: bool = False
     ) -> bytes:
-        activation, error_log = self._activation, self._group.error_log
-        reference, retries = b"", self._decoded[1].retries
+        activation = self._activation
+        error_log = self._group.error_log
+        reference = b""
+        retries = self._decoded[1].retries
         while activation.alive:
-            epoch, rows = activation.epoch, None
+            epoch = activation.epoch
+            rows = None
             try:
                 if large and not reference:
                     reference = await self._group.large.upload(large)
@@ -316,7 +320,8 @@ class Journal:
         if not self._activation.holds:
             await self._activation.wait_holds()
             return False
-        activation, error_log = self._activation, self._group.error_log
+        activation = self._activation
+        error_log = self._group.error_log
         try:
             command = commands.txn(compares, writes)
             size_bytes += 500 * len(writes)
@@ -332,6 +337,7 @@ class Journal:
 
     async def replace_run(self, run: RunRow) -> bool:
         """Replace the run's row unless it changes meanwhile, as `cancel()` does. See `transact`."""
-        record, data = self._machine.kv_get(self.id, RUNS), stamped(run.encode())
+        record = self._machine.kv_get(self.id, RUNS)
+        data = stamped(run.encode())
         same = commands.compare(self.id, "version", "=", record.version if record else -1, ns=RUNS)
         return await self.transact([same], [commands.put(self.id, data, ns=RUNS)], len(data))

@@ -139,14 +139,19 @@ class Listing:
 
     def page(self, cursor: str, limit: int) -> Slices[Run[Any]]:
         """Read the page after `cursor`, yielding after each slice of the work."""
-        group, query = self._group, self._query
-        wanted, after, newest = query.filter(group.time), query.start(cursor), query.order != "id"
+        group = self._group
+        query = self._query
+        wanted = query.filter(group.time)
+        after = query.start(cursor)
+        newest = query.order != "id"
         # The store is itself an index by ID. Only the host's own loop may use the other indexes.
         is_filtered = wanted != Filter(prefix=wanted.prefix)
         is_indexed = newest or (is_filtered and group.own_loop.is_free())
         if newest:
             group.own_loop.check()
-        found, budget, last = list[Run[Any]](), PageBudget(limit), ""
+        found = list[Run[Any]]()
+        budget = PageBudget(limit)
+        last = ""
         revision = group.machine.revision
         while True:
             if is_indexed:
@@ -184,7 +189,8 @@ class Listing:
 
     def _matching(self, wanted: Filter, entry: str) -> RunRow | None:
         """Return the row of an entry's run, if that still exists and is wanted."""
-        machine, id_ = self._group.machine, id_of(entry)
+        machine = self._group.machine
+        id_ = id_of(entry)
         if not wanted.admits(entry) or not fnmatchcase(id_, self._query.pattern):
             return None
         run = stored_run(machine, id_)
@@ -204,7 +210,8 @@ async def describe_all(
     Returns:
         The descriptions that fit into `budget`, and whether any did not.
     """
-    rows, work = list[dict[str, Any]](), 0
+    rows = list[dict[str, Any]]()
+    work = 0
     for run in runs:
         with suppress(NotFound):
             row = run.describe()

@@ -180,9 +180,12 @@ class LocalRuns(Deliveries):
             carried = {**(carried or {}), fingerprints.FINGERPRINT: fingerprint}
         run = RunRow(name, method, body, now_ms, now_ms, carried=carried, min_version=min_version)
         new = [still_absent(id_, RUNS)]
-        at_ms, writes = self.due_ms(delay_s), list[commands.Command]()
+        at_ms = self.due_ms(delay_s)
+        writes = list[commands.Command]()
         if parent is not None:
-            run, new, writes = run._replace(parent=parent[0]), new + parent[1], [parent[2]]
+            run = run._replace(parent=parent[0])
+            new = new + parent[1]
+            writes = [parent[2]]
         # With `min_version`, the agent's present host may not be the one that begins the run.
         writes += [] if key or delay_s or min_version else self._announce_code(id_, run)
         if len(body) > INLINE_ARGUMENTS_BYTES_MAX:
@@ -228,7 +231,8 @@ class LocalRuns(Deliveries):
 
     def _announce_code(self, id_: str, run: RunRow) -> list[commands.Command]:
         """Return the write of `~begun`, if the agent has a host that can begin the run at once."""
-        agent, method = self._group.machine.agent(run.agent), self.method_of(run.agent, run.method)
+        agent = self._group.machine.agent(run.agent)
+        method = self.method_of(run.agent, run.method)
         if agent is None or not agent.lease or method is None or method.policy.exclusive:
             return []
         row = first_row(method.durable, agent.epoch, run.at_ms)
@@ -348,7 +352,8 @@ class LocalRuns(Deliveries):
 
     async def _run(self, delivery: Delivery, agent: AgentHooks) -> None:
         """Start executing the run. The execution continues outside this turn."""
-        id_, turn = str(delivery.key), current_turn.get()
+        id_ = str(delivery.key)
+        turn = current_turn.get()
         if turn is None:
             raise UsageError("a run must begin in a turn")
         activation = activation_of(turn)
@@ -375,7 +380,8 @@ class LocalRuns(Deliveries):
         method = activation.cls.methods.get(run.method)
         if method is None or not (method.policy.exclusive or method.policy.key_limit_runs):
             return run
-        what, key = f"{activation.cls.kind}.{method.name}", concurrency_keys.agent_key(run.agent)
+        what = f"{activation.cls.kind}.{method.name}"
+        key = concurrency_keys.agent_key(run.agent)
         if not (method.policy.exclusive or run.key):
             warn_once(("key_limit", what), f"{what} {UNUSED_LIMIT}")
         elif method.policy.exclusive and run.key not in ("", key):
@@ -394,7 +400,8 @@ class LocalRuns(Deliveries):
 
         If the run changes meanwhile, nothing is written, and it is delivered again.
         """
-        machine, place = self._group.machine, concurrency_keys.place_of(self._group.machine, id_)
+        machine = self._group.machine
+        place = concurrency_keys.place_of(self._group.machine, id_)
         record = machine.kv_get(id_, RUNS)
         assert record is not None
         if run.cancelled:
@@ -423,7 +430,8 @@ class LocalRuns(Deliveries):
         self.schedule.remove(name, running.id)
         if self._stopped:
             return
-        run, id_ = running.journal.run, running.id
+        run = running.journal.run
+        id_ = running.id
         pause_s, timer = self._backoffs.pop(id_, (0.0, NO_TIMER))
         timer.cancel()
         if running.has_continued or running.journal.is_deleted:

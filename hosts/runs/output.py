@@ -67,7 +67,8 @@ class RunOutput:
     _read = staticmethod(read_pieces)
 
     def __init__(self, machine: Machine, journal: Journal) -> None:
-        self._machine, self._journal = machine, journal
+        self._machine = machine
+        self._journal = journal
         self._last_final = self._new_rows = 0
         """The last item whose row is final, and the rows that were written since the last merge."""
         self.prefix = speaker_prefix(journal.run.generation)
@@ -160,7 +161,8 @@ class RunOutput:
     async def _write_row(self) -> None:
         if self._new_rows >= WRITES_AT_ONCE - 1:
             await self._merge()
-        step, size_bytes = self._waiting[0][0], 0
+        step = self._waiting[0][0]
+        size_bytes = 0
         row: list[Piece] = []
         for name, piece in self._waiting:
             if name != step or size_bytes >= ROW_BYTES:
@@ -184,7 +186,9 @@ class RunOutput:
     async def _merge(self) -> None:
         """Merge the consecutive rows of each step, because a row is much larger than a token."""
         self._new_rows = size_bytes = 0
-        step, records, pieces = "", list["KvRecord"](), list[Piece]()
+        step = ""
+        records = list["KvRecord"]()
+        pieces = list[Piece]()
         for record in list(self._records()):
             last, speaker, more = self._read(record)
             if last > self._kept:  # the run's next host may still repeat that write
@@ -193,7 +197,10 @@ class RunOutput:
             is_full = len(records) >= WRITES_AT_ONCE or size_bytes + more_bytes > MERGED_BYTES_MAX
             if speaker != step or is_full:
                 await self._rewrite(records, step, pieces)
-                self._last_final, step, records, pieces = last - len(more), speaker, [], []
+                self._last_final = last - len(more)
+                step = speaker
+                records = []
+                pieces = []
                 size_bytes = 0
             records.append(record)
             pieces += more

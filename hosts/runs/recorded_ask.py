@@ -47,10 +47,14 @@ class RecordedAsk:
         self, scope: BodyScope, link: Link, to: To, body: bytes, known: ProxyTypeInfo
     ) -> None:
         self._calls, self.target, self.method, self._options = to
-        self._name, self._link, self._body, self._known = link.step, link, body, known
+        self._name = link.step
+        self._link = link
+        self._body = body
+        self._known = known
         self.is_stoppable = is_stoppable(self._options or {}, known)
         self._sent: AskHandle | None = None
-        self._scope, self._work = scope, idempotent_attempt()
+        self._scope = scope
+        self._work = idempotent_attempt()
         self._is_implicit = OWNER in (self._options or ())
         self._is_only_copy = False
         self.future: asyncio.Future[Any] | None = None
@@ -73,7 +77,8 @@ class RecordedAsk:
             sent.future.add_done_callback(retrieve_error, context=Context())
             self._scope.link_soon(self._name, self._link)
             return sent
-        journal, failures = children.journal, children.activation.host.context.group.failures
+        journal = children.journal
+        failures = children.activation.host.context.group.failures
 
         async def settle() -> bool:
             assert sent.future is not None

@@ -125,7 +125,8 @@ def next_deletes(machine: Machine, record: KvRecord) -> list[Command]:
     A run that needs several transactions is first indexed under the time 0. The leader then
     finishes an interrupted deletion, and `retry()` refuses the run.
     """
-    id_, room = record.key, DELETES_AT_ONCE - 3
+    id_ = record.key
+    room = DELETES_AT_ONCE - 3
     deletes = list(islice(_part_deletes(machine, id_), room))
     if len(deletes) < room:
         times_ms = (0, read_run(record.value).changed_ms)
@@ -140,7 +141,8 @@ def next_deletes(machine: Machine, record: KvRecord) -> list[Command]:
 
 def next_erasures(machine: Machine, record: KvRecord) -> list[Command]:
     """Like `next_deletes`, but leave a row without content, which cannot be retried."""
-    run, why = read_run(record.value), NotFound(f"the content of run {record.key!r} was deleted")
+    run = read_run(record.value)
+    why = NotFound(f"the content of run {record.key!r} was deleted")
     erased = run._replace(status="done", body=b"", answer=b"", error=error_parts(why)).encode()
     mark = [commands.put(record.key, stamped(erased), ns=RUNS)] if erased != run.encode() else []
     return [*mark, *islice(_part_deletes(machine, record.key), DELETES_AT_ONCE - 1)]
@@ -196,7 +198,8 @@ class RunCollector(RunCleanup):
             first = self._group.machine.kv_range(start=start, stop=stop, ns=ENDED, limit=1)
             if not first:
                 return
-            start, ready = first[0].key, list["Command"]()
+            start = first[0].key
+            ready = list["Command"]()
             for command in islice(self._deletions(start, stop), TRANSACTIONS_AT_ONCE):
                 ready.append(command)
                 await asyncio.sleep(0)
@@ -214,7 +217,8 @@ class RunCollector(RunCleanup):
             for same, deletes in self._forgetting(listed, deleted):
                 if len(writes) + len(deletes) > DELETES_AT_ONCE:
                     yield commands.txn(compares, writes)
-                    compares, writes = [], []
+                    compares = []
+                    writes = []
                 compares.append(same)
                 writes += deletes
         if writes:
@@ -228,8 +232,10 @@ class RunCollector(RunCleanup):
         A run with too many rows for one transaction is marked first, and keeps its own row until a
         later pass finds the others gone. `deleted` collects the runs that this pass deletes.
         """
-        machine, id_ = self._group.machine, listed.key.partition("*")[2]
-        row, unlist = machine.kv_get(id_, RUNS), commands.delete(listed.key, ENDED)
+        machine = self._group.machine
+        id_ = listed.key.partition("*")[2]
+        row = machine.kv_get(id_, RUNS)
+        unlist = commands.delete(listed.key, ENDED)
         if row is None:
             yield still_absent(id_, RUNS), [unlist]
             return
@@ -302,7 +308,8 @@ class OrphanedRuns(RunCleanup):
         self._gone.clear()
 
     async def _round(self) -> None:
-        machine, now = self._group.machine, self._now()
+        machine = self._group.machine
+        now = self._now()
         self._revisions.append((now, machine.revision))
         while len(self._revisions) > 1 and now - self._revisions[1][0] > NOBODY_S:
             self._revisions.popleft()
@@ -310,7 +317,8 @@ class OrphanedRuns(RunCleanup):
             self._term = machine.applied_term
             self._gone.clear()
             await self._check_agents(self._agents_with_runs())
-        suspects, self._suspects = self._suspects, {}
+        suspects = self._suspects
+        self._suspects = {}
         await self._check_agents(suspects)
         await self._fail_runs([name for name, at in self._gone.items() if now - at > NOBODY_S])
         await self._review()
@@ -333,7 +341,8 @@ class OrphanedRuns(RunCleanup):
 
     async def _fail_runs(self, names: list[str]) -> None:
         """Fail the runs of these agents, except those that were opened within `NOBODY_S`."""
-        machine, ready = self._group.machine, list["KvRecord"]()
+        machine = self._group.machine
+        ready = list["KvRecord"]()
         for name in names:
             has_runs = False
             for count, row in enumerate(machine.kv_rows(f"{name}*", OPEN_RUNS), 1):
@@ -353,7 +362,8 @@ class OrphanedRuns(RunCleanup):
 
     async def _fail(self, listed: KvRecord) -> bool:
         """Fail an open run, unless its agent is back. Returns False if the cluster is not ready."""
-        machine, (agent, id_) = self._group.machine, agent_and_id(listed.key)
+        machine = self._group.machine
+        agent, id_ = agent_and_id(listed.key)
         record = machine.kv_get(id_, RUNS)
         run = None if record is None else read_run(record.value)
         if record is None or run is None or run.is_over:

@@ -92,7 +92,9 @@ def retry_writes(
     groups += [[delete(n)] for n in rows if n.startswith(UNDO) and n.removeprefix(UNDO) not in rows]
     kept = dict(rows)
     for name in sorted(filter(kind_of, rows), key=lambda name: name == step):
-        row, undo, writes = rows[name], rows.get(UNDO + name), list[commands.Command]()
+        row = rows[name]
+        undo = rows.get(UNDO + name)
+        writes = list[commands.Command]()
         is_undone = undo is not None and undo.error is None
         if undo is not None:
             writes.append(delete(UNDO + name))

@@ -166,7 +166,8 @@ class RunHandleService:
 
     async def send(self, name: str, value: bytes, change: WriteKeywords) -> None:
         data = codec.dumps([name, value])
-        scope, send = current_scope(), partial(self._send, name, data)
+        scope = current_scope()
+        send = partial(self._send, name, data)
         if id_ := change.get("request_id"):
             send = partial(self._send_checked, name, data, id_)
         if isinstance(scope, BodyScope) and scope.records("send"):
@@ -314,12 +315,14 @@ class RunHandleService:
                 f"run {self.id!r} is {run.status}: only a failed, cancelled or suspended run can "
                 "be retried"
             )
-        rows, now_ms = steps_of(group.machine, self.id), group.time.now_ms()
+        rows = steps_of(group.machine, self.id)
+        now_ms = group.time.now_ms()
         again = run.reopened()._replace(retried=request_id, was_suspended=is_suspended)
         if not is_suspended:
             again = with_schedule_key(group, again)
         if is_suspended and not step:  # only another replay, whose calls must match their links
-            groups, again = [], again._replace(retries=run.retries)
+            groups = []
+            again = again._replace(retries=run.retries)
         else:
             groups = retry_writes(self.id, run, rows, step, now_ms)
         last = [*(groups.pop() if groups else ()), *opening(self.id, again, 0)]
@@ -337,7 +340,8 @@ class RunHandleService:
         self, next_writes: Callable[[Machine, KvRecord], list[Command]], timeout: float | None
     ) -> bool:
         """Write to an ended run until it is gone or nothing is left. Return whether it existed."""
-        group, seconds = self._group, self._group.seconds(timeout)
+        group = self._group
+        seconds = self._group.seconds(timeout)
         until = group.clock.monotonic() + seconds
         await group.read_point("linearizable", seconds)
         first = record = group.machine.kv_get(self.id, RUNS)

@@ -67,12 +67,16 @@ class RunPurger(LeaderTask):
 
     async def _delete(self, key: str) -> bool:
         """Delete the runs of an incarnation if it has ended. Return False if some are open."""
-        (name, _, life), machine = key.rpartition("*"), self._group.machine
+        name, _, life = key.rpartition("*")
+        machine = self._group.machine
         if (agent := machine.agent(name)) is not None and agent.life == int(life):
             return True
-        is_done, after = True, ""
+        is_done = True
+        after = ""
         while page := await self._runs.list(agent=name, after=after, limit=PAGE_ROWS):
-            successor, ended, after = machine.agent(name), list[str](), page[-1].id
+            successor = machine.agent(name)
+            ended = list[str]()
+            after = page[-1].id
             for row in filter(None, (machine.kv_get(run.id, RUNS) for run in page)):
                 if not read_run(row.value).is_over:
                     is_done = is_done and successor is not None

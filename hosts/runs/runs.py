@@ -273,7 +273,8 @@ class Runs(PublicApi):
             UsageError: `seconds` is out of range.
             Unavailable: The cluster did not answer in time.
         """
-        low, high = retention.RETENTION_MIN_S, retention.RETENTION_MAX_S
+        low = retention.RETENTION_MIN_S
+        high = retention.RETENTION_MAX_S
         checked = check_number("the retention of runs in seconds", seconds, low, high)
         await self._service.set_retention(float(checked), change)
 

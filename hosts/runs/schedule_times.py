@@ -95,10 +95,12 @@ def corrected(row: ScheduleRow, now: Now) -> ScheduleRow:
         # Earlier releases planned intervals by the wall clock, which may have been ahead.
         latest_ms = now.cluster_ms + int(row.every * 1000)
         return row._replace(due_ms=latest_ms) if row.due_ms > latest_ms + TOLERANCE_MS else row
-    calendar_ms, former = row.calendar_ms or row.due_ms, row.former
+    calendar_ms = row.calendar_ms or row.due_ms
+    former = row.former
     if former and abs(former[1] - now.offset_ms) <= TOLERANCE_MS:
         # The clock is as it was before it went back. The times in between were not missed.
-        calendar_ms, former = former[0], None
+        calendar_ms = former[0]
+        former = None
     next_ms = next_due_ms(row.every, row.tz, due_ms=0, now_ms=now.wall_ms + TOLERANCE_MS)
     if next_ms < calendar_ms:
         planned_offset_ms = calendar_ms - row.due_ms

@@ -151,7 +151,8 @@ class Schedules(LeaderTask):
             row = read_schedule(record)
             next_s = (row.calendar_ms or self._group.time.to_wall_ms(row.due_ms)) / 1000
             one = Schedule(record.key, row.agent, row.method, row.every, row.tz, next_s, row.last)
-            one.paused, one.skipped = row.is_paused, row.skipped
+            one.paused = row.is_paused
+            one.skipped = row.skipped
             one.last_skipped = row.skipped_ms / 1000 if row.skipped else None
             found.append(one)
         return found
@@ -216,7 +217,8 @@ class Schedules(LeaderTask):
         All changes go through this method. Returns False if the row no longer matches `record`.
         """
         if record is None:
-            same, then = [still_absent(name, SCHEDULES)], []
+            same = [still_absent(name, SCHEDULES)]
+            then = []
         else:
             same = [unchanged(record, SCHEDULES)]
             then = [commands.delete(_due_key(read_schedule(record).due_ms, name), DUE)]
@@ -257,7 +259,8 @@ class Schedules(LeaderTask):
         """Review one page of schedules, if the wall clock was set or this host is a new leader."""
         reviewed_ms = self._reviewed_offset_ms
         if reviewed_ms is None or abs(now.offset_ms - reviewed_ms) > times.TOLERANCE_MS:
-            self._reviewed_offset_ms, self._review_from = now.offset_ms, ""
+            self._reviewed_offset_ms = now.offset_ms
+            self._review_from = ""
         if self._review_from is None:
             return []
         page, self._review_from = page_of(
@@ -276,7 +279,8 @@ class Schedules(LeaderTask):
 
     async def _start(self, name: str) -> bool:
         """Correct its time, and start a run if it is due. False: the row changed meanwhile."""
-        machine, now = self._group.machine, self._read_clocks()
+        machine = self._group.machine
+        now = self._read_clocks()
         record = machine.kv_get(name, SCHEDULES)
         if record is None:
             return True

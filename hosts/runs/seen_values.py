@@ -48,7 +48,9 @@ class StepReads(NamedTuple):
         Raises:
             CompareFailed: The step has written a key that has changed, without reading it again.
         """
-        state, digests, turn = self.activation.state, self.digests, current_turn.get()
+        state = self.activation.state
+        digests = self.digests
+        turn = current_turn.get()
         buffer = state.begin(turn) if turn else None
         for full, value in (buffer.strong | buffer.puts).items() if buffer else ():
             key = _digest(full.encode())

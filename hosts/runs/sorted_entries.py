@@ -34,13 +34,15 @@ class SortedEntries:
 
     def add(self, entry: str) -> None:
         """Add an entry whose key is not present."""
-        key, chunks = self._key(entry), self._chunks
+        key = self._key(entry)
+        chunks = self._chunks
         at, position = self._seek(key)
         if not chunks:
             chunks.append([])
             self._lasts.append(key)
         elif at == len(chunks):
-            at, position = at - 1, len(chunks[-1])
+            at = at - 1
+            position = len(chunks[-1])
             self._lasts[at] = key
         chunk = chunks[at]
         chunk.insert(position, entry)
@@ -66,15 +68,18 @@ class SortedEntries:
 
     def count(self, span: Span) -> int:
         """Count the entries in the span."""
-        (first, skipped), (last, taken) = self._seek(span[0]), self._seek(span[1])
+        first, skipped = self._seek(span[0])
+        last, taken = self._seek(span[1])
         if first > last:
             return 0
         return max(0, sum(map(len, self._chunks[first:last])) - skipped + taken)
 
     def take(self, span: Span, limit: int, *, reverse: bool = False) -> list[str]:
         """Return the first `limit` entries of the span, or with `reverse` the last, backwards."""
-        (first, skipped), (last, taken) = self._seek(span[0]), self._seek(span[1])
-        chunks, found = range(first, min(last + 1, len(self._chunks))), list[str]()
+        first, skipped = self._seek(span[0])
+        last, taken = self._seek(span[1])
+        chunks = range(first, min(last + 1, len(self._chunks)))
+        found = list[str]()
         for at in reversed(chunks) if reverse else chunks:
             part = self._chunks[at][skipped if at == first else 0 : taken if at == last else None]
             found += reversed(part) if reverse else part

@@ -32,7 +32,8 @@ class StepGate[Step, Runner]:
     """Decides whether the runs of one host may start steps."""
 
     def __init__(self, group: Group, departure: Departure) -> None:
-        self._group, self._departure = group, departure
+        self._group = group
+        self._departure = departure
         self.running: dict[str, dict[Step, Runner]] = {}
         """The running steps, by agent."""
         self._late: set[Step] = set()

@@ -111,8 +111,11 @@ class RunningStep:
         make_row: Callable[[bytes, list[Any] | None], StepRow],
         discard_row: Callable[[], object] = lambda: None,
     ) -> None:
-        self.name, self.call, self.check = name, call, check
-        self._make_row, self.discard_row = make_row, discard_row
+        self.name = name
+        self.call = call
+        self.check = check
+        self._make_row = make_row
+        self.discard_row = discard_row
         self.wanted = True
         self.abandoned = False
         """The run has ended without it, so not even a result is recorded."""
@@ -157,7 +160,8 @@ class RunningStep:
         """
         self.wanted = False
         if self.stop is not None and not (self.may_finish and (keep_result or self.call.finishes)):
-            stop, self.stop = self.stop, None
+            stop = self.stop
+            self.stop = None
             self.doubt = "was cancelled" if self.attempt_ms else self.doubt
             stop()
 
@@ -238,7 +242,8 @@ class StepRunner:
         if (self.suspect or self._activation in self._watched) and not job.call.is_internal:
             self.has_started = True
             work = f"step {self._journal.request_id(job.name)}"
-            crashes, what = self._activation.host.crashes, self.describe(job)
+            crashes = self._activation.host.crashes
+            what = self.describe(job)
             job.guard = crashes.guard(self._activation, work, what, suspect=self.suspect)
         return self.run_attempts(job) if job.guard is None else self._do_guarded(job, job.guard)
 
@@ -254,16 +259,19 @@ class StepRunner:
 
     async def run_attempts(self, job: RunningStep, first: Outcome | None = None) -> StepRow | None:
         """Like `do`, without adding a crash guard. `first` is the outcome of an `attempt`."""
-        retry, task = job.call.retry, asyncio.current_task()
+        retry = job.call.retry
+        task = asyncio.current_task()
         assert task is not None
         job.failures, resume_at = self._earlier_failures(job)
         if (earlier := self._journal.failed_rows.pop(job.name, None)) is not None:
-            job.began_ms, job.failed = earlier.began_ms, earlier.failed
+            job.began_ms = earlier.began_ms
+            job.failed = earlier.failed
         job.doubt = job.doubt or self.doubts.inherited(job.name)
         while job.wanted or first is not None:
             try:
                 if resume_at:
-                    wait_s, resume_at = resume_at - self._now(), 0.0
+                    wait_s = resume_at - self._now()
+                    resume_at = 0.0
                     await _stoppable(job, task.cancel, asyncio.sleep(wait_s))
                 while first is None and not self.try_enter(job):
                     await _stoppable(job, task.cancel, self._wait_at_gate(job))
@@ -275,7 +283,8 @@ class StepRunner:
                         return row
                     break
                 await self.doubts.before_attempt(job)
-                outcome, first = first, None
+                outcome = first
+                first = None
                 value = _value_of(outcome) if outcome else await call_in_task(self.attempt, job)
                 failure = None
             except GeneratorExit, KeyboardInterrupt:
@@ -298,9 +307,11 @@ class StepRunner:
                     )
                     if after.wait_s is not None:
                         resume_at = self._now() + after.wait_s
-                        began_ms, job.attempt_ms = job.attempt_ms, 0
+                        began_ms = job.attempt_ms
+                        job.attempt_ms = 0
                         if after.failures > job.failures:
-                            number, job.failures = job.attempt_number, after.failures
+                            number = job.attempt_number
+                            job.failures = after.failures
                             await self._keep_attempt(job, number, error, began_ms, after.wait_s)
                         await self.doubts.after_attempt(job)
                         self.release(job)
@@ -369,12 +380,14 @@ class StepRunner:
 
     async def _call(self, job: RunningStep, stop: Callable[[], object] | None) -> bytes:
         """Make one attempt and return its encoded result. A turn is interrupted by its message."""
-        name, (fn, args, retry, timeout_s, undo, *_) = job.name, job.call
+        name = job.name
+        fn, args, retry, timeout_s, undo, *_ = job.call
         if not self._activation.holds:
             await _stoppable(job, stop, self._wait_for_ownership())
         job.attempt_ms = self._journal.now_ms()
         job.began_ms = job.began_ms or job.attempt_ms
-        id_, voice = self._journal.request_id(name), StepOutput(self.pieces, name)
+        id_ = self._journal.request_id(name)
+        voice = StepOutput(self.pieces, name)
         reads = StepReads(self._activation, {})
         attempt = IdempotentAttempt(self._journal.owner, id_)
         attempt.is_over = job.call.is_internal or not self._has_safe_defaults()
@@ -421,7 +434,10 @@ class StepRunner:
             attempt.is_over = True
             return data
         finally:
-            voice.over, job.may_finish, job.scope, job.delayed_by = True, False, None, ""
+            voice.over = True
+            job.may_finish = False
+            job.scope = None
+            job.delayed_by = ""
             if stop is None:  # any other attempt has its context to itself
                 _reset(tokens)
 
@@ -436,8 +452,10 @@ class StepRunner:
     async def _limited_and_traced(
         self, job: RunningStep, id_: str, attempt: IdempotentAttempt, work: Coroutine[Any, Any, Any]
     ) -> Any:
-        name, timeout_s = job.name, job.call.timeout_s
-        what, limit = f"step {name.partition('/')[0]}", asyncio.timeout(timeout_s)
+        name = job.name
+        timeout_s = job.call.timeout_s
+        what = f"step {name.partition('/')[0]}"
+        limit = asyncio.timeout(timeout_s)
         try:
             with (
                 working(self._activation, what, tracing.capture(), id_, "internal"),
@@ -489,7 +507,8 @@ class StepRunner:
             if not job.wanted and not job.call.finishes:
                 raise Cancelled(f"step {name!r} was cancelled; rolled back")
             buffer = activation.state.begin(current_turn.get())
-            row, in_doubt = job.make_row(value, None), True
+            row = job.make_row(value, None)
+            in_doubt = True
             if stored is not value:
                 row = row._replace(value=stored)
                 buffer.uploads += (stored,)
@@ -506,7 +525,8 @@ class StepRunner:
             message = activation.post(work, label=f"step {name}", done=partial(resolve, ended))
             if not in_doubt:
                 job.stop = partial(resolve, ended, None)  # its turn will do nothing
-            error, job.stop = await ended, None
+            error = await ended
+            job.stop = None
             if error is None and (row := self._journal.reload_step(name)) is not None:
                 self._journal.on_kept(name, row)
                 return row

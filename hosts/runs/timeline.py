@@ -112,7 +112,8 @@ async def timeline_of(
 
 def _unreceived(group: Group, id_: str, rows: dict[str, StepRow]) -> dict[str, int]:
     """Count the messages that no `receive` has taken, by name."""
-    taken, sent = {row.mail for row in rows.values()}, group.machine.kv_rows(f"{id_}*", MAIL)
+    taken = {row.mail for row in rows.values()}
+    sent = group.machine.kv_rows(f"{id_}*", MAIL)
     names = (codec.loads(message.value)[0] for message in sent if message.key not in taken)
     return dict(Counter(filter(None, names)))
 
@@ -150,7 +151,8 @@ class _Timeline:
     def __init__(
         self, group: Group, run: RunRow, rows: dict[str, StepRow], active: Active | None
     ) -> None:
-        self._time, self._rows = group.time, rows
+        self._time = group.time
+        self._rows = rows
         self._is_over = run.is_over
         self._active = None if self._is_over else active
         self._now_ms = group.time.now_ms()
@@ -201,7 +203,8 @@ class _Timeline:
         return self._active is not None and row.at_ms < self._active.at_ms
 
     def entry(self, name: str) -> dict[str, Any]:
-        kind, row = kind_of(name) or "undo", self._rows.get(name)
+        kind = kind_of(name) or "undo"
+        row = self._rows.get(name)
         entry: dict[str, Any] = {
             "kind": kind,
             "name": "",

@@ -36,7 +36,8 @@ class Mailbox:
     """The messages that were sent to a run and that no recorded `receive` has taken."""
 
     def __init__(self, context: AgentContext, journal: Journal) -> None:
-        self._machine, self._id = context.group.machine, journal.id
+        self._machine = context.group.machine
+        self._id = journal.id
         self._seen = {step.mail for step in journal.steps.values() if step.mail}
         self._by_name: dict[str, deque[tuple[str, bytes]]] = {}
         self._is_loaded = False
@@ -60,7 +61,8 @@ class Mailbox:
         """Read the messages under these keys, or with None all. Return the names of new ones."""
         if not self._is_loaded:
             return []
-        machine, names = self._machine, list[str]()
+        machine = self._machine
+        names = list[str]()
         rows: Iterable[KvRecord | None] = (
             machine.kv_rows(f"{self._id}*", MAIL)
             if keys is None
@@ -80,7 +82,8 @@ class Wait:
 
     def __init__(self, request: Request, now: float, now_ms: int) -> None:
         self.request = request
-        row, seconds = request.recorded, request.seconds
+        row = request.recorded
+        seconds = request.seconds
         self.has_row = row is not None
         self.is_recorded = row is not None and (seconds is None or row.until_ms < FOREVER_MS)
         """Whether its deadline is in the journal, or on its way there."""
@@ -96,7 +99,8 @@ class Wait:
         lazy = (request.kind == "timer" and not request.has_rivals) or seconds is None
         self.record_at = request.asked_at + RECORD_AFTER_S if lazy else now
         if seconds is None:
-            self.until_ms, self.over_at = FOREVER_MS, float("inf")
+            self.until_ms = FOREVER_MS
+            self.over_at = float("inf")
         elif row is not None and self.is_recorded:
             self.until_ms = row.until_ms
             self.over_at = now + (row.until_ms + REPORT_DELAY_MS - max(now_ms, row.at_ms)) / 1000
@@ -146,14 +150,17 @@ class Waits:
     """
 
     def __init__(self, context: AgentContext, journal: Journal, wake: Callable[[], None]) -> None:
-        self._journal, self._loop, self._wake = journal, context.loop, wake
+        self._journal = journal
+        self._loop = context.loop
+        self._wake = wake
         self._now = context.group.clock.monotonic
         self.mailbox = Mailbox(context, journal)
         self._cluster_timers = context.group.timers
         self.open: dict[Wait, None] = {}
         self.needs_poll = False
         self._number = 0
-        self._by_clock, self._by_cluster_time = _WaitHeap(self.open), _WaitHeap(self.open)
+        self._by_clock = _WaitHeap(self.open)
+        self._by_cluster_time = _WaitHeap(self.open)
         self._to_record = _WaitHeap(self.open)
         self._receivers: dict[str, OrderedDict[Wait, None]] = {}
         self._changed_names: dict[str, None] = {}
@@ -168,7 +175,8 @@ class Waits:
     def add(self, request: Request) -> Wait:
         wait = Wait(request, self._now(), self._journal.now_ms())
         self._number = wait.number = self._number + 1
-        self.open[wait], self.needs_poll = None, True
+        self.open[wait] = None
+        self.needs_poll = True
         self._schedule(wait)
         if request.kind == "receive":
             self._receivers.setdefault(request.of, OrderedDict())[wait] = None
@@ -196,7 +204,8 @@ class Waits:
 
     def offer(self, name: str) -> None:
         """Have the next `poll` match the messages of this name with their receivers."""
-        self._changed_names[name], self.needs_poll = None, True
+        self._changed_names[name] = None
+        self.needs_poll = True
 
     def requeue(self, wait: Wait) -> None:
         """Let a `receive` go on waiting, because an earlier one took its message."""
@@ -234,8 +243,10 @@ class Waits:
     def poll(self) -> tuple[list[Wait], list[Wait]]:
         """Return the waits that can end now, in order, and those whose deadline needs a row."""
         self.needs_poll = False
-        now, now_ms = self._now(), self._journal.now_ms()
-        names, self._changed_names = self._changed_names, {}
+        now = self._now()
+        now_ms = self._journal.now_ms()
+        names = self._changed_names
+        self._changed_names = {}
         with_mail = [
             wait
             for name in names

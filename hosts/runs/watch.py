@@ -208,9 +208,11 @@ class RunWatch(_Follower):
                 if found is not None:
                     self.cursor = found.cursor
                     return found
-            run, machine = await self._run(), self._group.machine
+            run = await self._run()
+            machine = self._group.machine
             if self._seen != machine.revision:
-                self._keys, self._seen = deque(self._new_steps()), machine.revision
+                self._keys = deque(self._new_steps())
+                self._seen = machine.revision
                 self._rows += len(self._keys)
             elif run.is_over:
                 raise StopAsyncIteration
@@ -238,7 +240,8 @@ class RunWatch(_Follower):
         return new
 
     def _read(self, revision: int, key: str) -> Progress | None:
-        record, name = self._group.machine.kv_get(key, STEPS), key[len(self._id) + 1 :]
+        record = self._group.machine.kv_get(key, STEPS)
+        name = key[len(self._id) + 1 :]
         if record is None or record.mod_revision != revision or revision <= self.cursor:
             return None
         step = read_step(record.value)
@@ -265,7 +268,8 @@ class RunPieces(_Follower):
 
     async def __anext__(self) -> Any:
         while not self._row:
-            run, start = await self._run(), self._key(self._id, self.cursor + 1)
+            run = await self._run()
+            start = self._key(self._id, self.cursor + 1)
             machine = self._group.machine
             if found := machine.kv_range(prefix=self._prefix, start=start, ns=PIECES, limit=1):
                 last, _, pieces = self._read(found[0])

@@ -53,7 +53,8 @@ def _trace(call: Callable[[Any], Any]) -> set[tuple[str, ...]]:
         For each call of the loop, (method, module) and (method, function) of its direct caller,
         and (method, function, variable) for each local variable of all its callers.
     """
-    loop, seen = asyncio.get_running_loop(), set[tuple[str, ...]]()
+    loop = asyncio.get_running_loop()
+    seen = set[tuple[str, ...]]()
 
     def record(
         method: str, plain: Callable[..., object], *args: object, **options: object
@@ -95,9 +96,12 @@ def _start_as_completed(_future: object) -> Any:
 @cache
 def check_asyncio() -> None:
     """Raise `UsageError` unless the assumptions hold. Call it in a task."""
-    create, timer = "create_future", ("call_at", TIMEOUTS)
-    sleep, wait_for = _trace(lambda _: tasks.sleep(1)), _trace(partial(tasks.wait_for, timeout=1))
-    wait, expired = _trace(lambda f: tasks.wait([f])), _trace(partial(tasks.wait_for, timeout=0))
+    create = "create_future"
+    timer = ("call_at", TIMEOUTS)
+    sleep = _trace(lambda _: tasks.sleep(1))
+    wait_for = _trace(partial(tasks.wait_for, timeout=1))
+    wait = _trace(lambda f: tasks.wait([f]))
+    expired = _trace(partial(tasks.wait_for, timeout=0))
     holds = {
         "sleep": {(create, SLEEP), ("call_later", SLEEP), ("call_later", TASKS)} <= sleep,
         "wait": {(create, WAIT), (create, WAIT, FUTURES)} <= wait,

@@ -127,7 +127,9 @@ class Body:
         self.has_claim = False
         """Whether the body has asked for a cluster lock or a leadership."""
         self._has_lock_warning = LOCK_WARNING in rows
-        self._cls, self._run, self._load = cls, run, load
+        self._cls = cls
+        self._run = run
+        self._load = load
         method = cls.methods.get(run.method)
         self._fails_on = method and method.policy.fails_on
         if self._fails_on is None and run.method in answer_methods(cls.cls):
@@ -297,7 +299,8 @@ class Body:
         request.call, request.context = call, outside_context()
         request.reader = answer_reader(call.fn)
         if path := self._section_paths.get(section := name.rsplit("/", 2)[0]):
-            request.path, self._section_paths[section] = path, None
+            request.path = path
+            self._section_paths[section] = None
         if call.undo is not None:
             self.undos[name] = call
         try:
@@ -358,7 +361,9 @@ class Body:
             error = error_of(row.error)
             self._raised[id(error)] = error, row.number
             raise error
-        data, ahead, request.read_ahead = row.value, request.read_ahead, None
+        data = row.value
+        ahead = request.read_ahead
+        request.read_ahead = None
         if ahead is not None and ahead[0] == data and not row.note:
             return ahead[1]
         try:

@@ -42,7 +42,8 @@ class History:
     """
 
     def __init__(self, rows: Mapping[str, StepRow], version: int, code: int) -> None:
-        self._version, self.code = version, code
+        self._version = version
+        self.code = code
         self.retried = rows[AGAIN].number if AGAIN in rows else 0
         """Rows up to this number are from before the last `retry()`."""
         ordered = sorted((row.number, name) for name, row in rows.items() if kind_of(name))
@@ -276,7 +277,8 @@ class History:
             if not self._ahead:
                 return None
             name = self._ahead[0]
-            row, floats = self.rows[name], name in self._floating
+            row = self.rows[name]
+            floats = name in self._floating
             while (
                 self._gates and _asked_after(self.rows[self._gates[0]]) < row.number and not floats
             ):
@@ -315,7 +317,8 @@ class History:
 
     def race_differs(self, request: Request) -> bool:
         """Whether the body asks for a recorded row after other winners of a race with real I/O."""
-        row, now = request.recorded, request.origin
+        row = request.recorded
+        now = request.origin
         if row is None or not self.raced or not self.is_strict(row):
             return False
         other_args = bool(row.args and now.args) and row.args != now.args

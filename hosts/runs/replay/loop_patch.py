@@ -49,16 +49,20 @@ class LoopPatch:
     def __init__(
         self, loop: asyncio.AbstractEventLoop, methods: dict[str, Any], create_task: Any
     ) -> None:
-        self._loop, self._methods, self._create_task = loop, methods, create_task
+        self._loop = loop
+        self._methods = methods
+        self._create_task = create_task
         self._shadowed: dict[str, Any] = {}
         self.installed = False
         self.factory: Any = None
         """The task factory that the loop had before."""
 
     def install(self) -> None:
-        loop, attributes = self._loop, vars(self._loop)
+        loop = self._loop
+        attributes = vars(self._loop)
         self._shadowed = {name: attributes[name] for name in self._methods if name in attributes}
-        self.factory, self.installed = loop.get_task_factory(), True
+        self.factory = loop.get_task_factory()
+        self.installed = True
         attributes.update(self._methods)
         loop.set_task_factory(self._create_task)
         asyncio_patch.install(self)
@@ -67,7 +71,9 @@ class LoopPatch:
         """Restore the loop, but leave what other code has installed there meanwhile."""
         if not self.installed:
             return
-        loop, attributes, self.installed = self._loop, vars(self._loop), False
+        loop = self._loop
+        attributes = vars(self._loop)
+        self.installed = False
         if loop.get_task_factory() is self._create_task:
             loop.set_task_factory(self.factory)
         for name, method in self._methods.items():

@@ -182,7 +182,8 @@ class BodyScheduler:
     def run_started(self) -> None:
         """Restore the loop and start those tasks, which saves each step a turn of the loop."""
         self._hooks.remove()
-        started, self._started = self._started, []
+        started = self._started
+        self._started = []
         for ready in started:
             ready.run()
 
@@ -192,7 +193,8 @@ class BodyScheduler:
         return bool(self._ready)
 
     def _run_round(self) -> None:
-        batch, self._ready = self._ready, []
+        batch = self._ready
+        self._ready = []
         for ready in batch:
             first = len(self._ready)
             ready.run()
@@ -217,7 +219,8 @@ class BodyScheduler:
     def close(self) -> None:
         """Hand what is left to the loop. Tasks that outlive the body are ordinary ones."""
         self.closed = True
-        ready, self._ready = self._ready, []
+        ready = self._ready
+        self._ready = []
         for one in ready:
             self._loop.call_soon(one.run, context=Context())
         self._open_gates()
@@ -242,7 +245,8 @@ class BodyScheduler:
         return True
 
     def _open_gates(self) -> None:
-        held, self._held = self._held, []
+        held = self._held
+        self._held = []
         for gate in held:
             if not gate.done():
                 gate.set_result(None)
@@ -312,7 +316,9 @@ class BodyScheduler:
             self.io_order = digest(f"{self.io_order} {strand.id}")
 
     def _create_task(self, loop: Any, coroutine: Any, **options: Any) -> Any:
-        parent, caller, context = self.current, _frame(1), options.get("context")
+        parent = self.current
+        caller = _frame(1)
+        context = options.get("context")
         mine = _owner.get() if context is None else context.get(_owner)
         if parent is None or mine is not self or self.closed or not asyncio.iscoroutine(coroutine):
             return self._plain_task(coroutine, options)
@@ -342,7 +348,8 @@ class BodyScheduler:
                 self._by_task[task] = strand
         finally:
             self.starting = None
-        strand.task, self._strands[strand.id] = task, strand
+        strand.task = task
+        self._strands[strand.id] = strand
         return task
 
     def _plain_task(self, coroutine: Any, options: dict[str, Any]) -> Any:
@@ -405,8 +412,11 @@ class BodyScheduler:
         return timer
 
     def _create_future(self) -> asyncio.Future[Any]:
-        future, strand, caller = self._hooks.plain("create_future")(), self.current, _frame(1)
-        module, name = module_of(caller), caller.f_code.co_name
+        future = self._hooks.plain("create_future")()
+        strand = self.current
+        caller = _frame(1)
+        module = module_of(caller)
+        name = caller.f_code.co_name
         if (
             strand is None
             or not module.startswith(("asyncio.", "anyio."))

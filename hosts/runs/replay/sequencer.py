@@ -65,8 +65,11 @@ class Sequencer:
         executor: Executor | None,
     ) -> None:
         self._loop = asyncio.get_running_loop()
-        self._history, self._executor, self._now = history, executor, now
-        self._version, self._code = version, code
+        self._history = history
+        self._executor = executor
+        self._now = now
+        self._version = version
+        self._code = code
         self.failures = TaskFailures()
         self.scheduler = BodyScheduler(self._loop, now, self.wake, self._timer)
         history.is_other_task = self.scheduler.is_other_task
@@ -166,14 +169,19 @@ class Sequencer:
     ) -> Request:
         """Create a request, to be completed and passed to `ask`."""
         request = Request(loop=self._loop)
-        request.kind, request.name, request.of = kind, name, of
+        request.kind = kind
+        request.name = name
+        request.of = of
         request.seconds = None if seconds is None else min(seconds, FOREVER_MS / 2000)
         return request
 
     def ask(self, request: Request) -> None:
         """Match a request of the body with its row, or queue it as new work."""
-        scheduler, history, before = self.scheduler, self._history, last_step.get()
-        strand, call = scheduler.current, request.call
+        scheduler = self.scheduler
+        history = self._history
+        before = last_step.get()
+        strand = scheduler.current
+        call = request.call
         before = OWN if call and call.is_implicit else before
         if strand is None:  # a task that bypassed the task factory
             strand = self._main
@@ -181,8 +189,10 @@ class Sequencer:
             self.wake()
         # The arguments of a task that does I/O itself may differ because the world has changed.
         unordered = call is not None and history.raced and not strand.did_io
-        request.asked_at, request.io_count = self._now(), scheduler.io_count
-        request.strand_id, request.follows_io = strand.id, strand.did_io
+        request.asked_at = self._now()
+        request.io_count = scheduler.io_count
+        request.strand_id = strand.id
+        request.follows_io = strand.did_io
         request.origin = StepRow(
             0,
             0,
@@ -240,9 +250,11 @@ class Sequencer:
 
     def _timer(self, seconds: float, is_sleep: bool, fire: Callable[[], object]) -> Request:
         request = self.request("timer", seconds=max(0.0, seconds))
-        request.is_sleep, request.fire = is_sleep, fire
+        request.is_sleep = is_sleep
+        request.fire = fire
         if is_sleep:
-            request.sleep_id, request.has_rivals = self._sleep_id, self.scheduler.task_count > 1
+            request.sleep_id = self._sleep_id
+            request.has_rivals = self.scheduler.task_count > 1
         request.is_expired = (seconds <= 0 or self._is_overdue) and not is_sleep
         if self._is_overdue and seconds <= 0:
             self._expired_waits.append(request)
@@ -310,7 +322,8 @@ class Sequencer:
         return False
 
     def _advance_live(self, executor: Executor) -> bool:
-        cancellation, expired = self._cancellation, self._expired_waits
+        cancellation = self._cancellation
+        expired = self._expired_waits
         if cancellation is not None and not self.cancelled:
             starts = [] if cancellation in self._started else [cancellation]
         else:
@@ -358,14 +371,17 @@ class Sequencer:
         return True
 
     def _deliver(self, request: Request, row: StepRow | None) -> None:
-        history, scheduler, self.moved_at = self._history, self.scheduler, self._now()
+        history = self._history
+        scheduler = self.scheduler
+        self.moved_at = self._now()
         self._started.pop(request, None)
         is_relevant = self._receives or request.kind == "receive"
         self.final_timeout = self._timeout_of_receives(request, row) if is_relevant else None
         if row is None:
             scheduler.io_count += 1
         else:
-            self._stalled_at, scheduler.io_s = None, 0.0
+            self._stalled_at = None
+            scheduler.io_s = 0.0
             history.position = max(history.position, row.number)
             if row.before != OWN:
                 history.after_step = history.position

@@ -59,7 +59,8 @@ class TaskFailures:
 
     def close(self, *, is_final: bool) -> None:
         """Let asyncio log the unretrieved errors, unless a later execution may handle them."""
-        self._is_closed, self._is_discarded = True, not is_final
+        self._is_closed = True
+        self._is_discarded = not is_final
         for future in self._postponed if is_final else self._rows:
             _mark_retrieved(future)
 

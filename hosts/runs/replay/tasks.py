@@ -116,13 +116,16 @@ class BodyTask(Coroutine[Any, Any, Any]):
         id_: int,
         lineage: Lineage | None = None,
     ) -> None:
-        self.coroutine, self.id = coroutine, id_
+        self.coroutine = coroutine
+        self.id = id_
         self.lineage = lineage or Lineage(id_, parent and parent.lineage)
         self.__qualname__ = getattr(coroutine, "__qualname__", "")
         self._scheduler = scheduler
         self._counts: dict[str, int] = {}
         if parent is not None:
-            self.cleans_up, self.race, self.winners = parent.cleans_up, parent.race, parent.winners
+            self.cleans_up = parent.cleans_up
+            self.race = parent.race
+            self.winners = parent.winners
 
     def belongs_to(self, scheduler: Scheduler) -> bool:
         return self._scheduler is scheduler
@@ -159,8 +162,10 @@ class BodyTask(Coroutine[Any, Any, Any]):
                 return next(scheduler.defer(self).__await__())
             if self.racers:
                 self._note_winners()
-        outer, scheduler.current = scheduler.current, self
-        error, self._held = self._held, None
+        outer = scheduler.current
+        scheduler.current = self
+        error = self._held
+        self._held = None
         try:
             coroutine = self.coroutine
             self.waits_on = coroutine.send(None) if error is None else coroutine.throw(error)
@@ -196,7 +201,8 @@ class StableHashTask(asyncio.Task[Any]):
     """A task with a stable hash, so that sets of tasks have the same order in every execution."""
 
     def __init__(self, strand: BodyTask, **options: Any) -> None:
-        self.strand, self._hash = strand, strand.id.__index__
+        self.strand = strand
+        self._hash = strand.id.__index__
         super().__init__(strand, **options)
 
     # `asyncio.wait` hashes all its tasks on every call, and this way runs no Python code for it.

@@ -26,7 +26,8 @@ class ReplayTimeout:
     """
 
     def __init__(self, history: History, *, is_bounded: bool) -> None:
-        self._history, self._is_bounded = history, is_bounded
+        self._history = history
+        self._is_bounded = is_bounded
         self.is_cancelled = False
         """A cancellation waits for the end of the replay."""
         self.has_expired = False

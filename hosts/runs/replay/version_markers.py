@@ -52,7 +52,8 @@ class Patches:
     def __init__(
         self, rows: Mapping[str, StepRow], history: History, method: Any, known: set[str]
     ) -> None:
-        self._history, self._known = history, known
+        self._history = history
+        self._known = known
         self._code: CodeType | None = getattr(inspect.unwrap(method), "__code__", None)
         self._answers = {
             name.removeprefix(PATCH): bool(codec.decode_value(row.value))
