@@ -131,7 +131,8 @@ class Approvals:
 
     async def store(self, asks: Sequence[Approval]) -> None:
         """Replace the open requests."""
-        state, asked = self._activation.state, request_id.get()
+        state = self._activation.state
+        asked = request_id.get()
         await state.put(ASKING, asks, consistency="strong")
         await state.put(ASKED, asked, consistency="strong")
         await state.put(SCHEMAS, [asked, self._schemas if asks else {}], consistency="strong")
@@ -142,8 +143,10 @@ class Approvals:
 
     async def decide(self, call_id: str, ok: object, reason: object, args: object) -> None:
         """See `Chat.approve`."""
-        letter, chat = _letter(ok, reason, args), f"chat {self._activation.name!r}"
-        asks, state = await self._stored(), self._activation.state
+        letter = _letter(ok, reason, args)
+        chat = f"chat {self._activation.name!r}"
+        asks = await self._stored()
+        state = self._activation.state
         ask = next((one for one in asks if one.call_id == call_id), None)
         if ask is None:
             raise NotFound(
@@ -210,7 +213,8 @@ def _letter(ok: object, reason: object, args: object) -> Letter:
 def _decision(ask: Approval, letter: Letter) -> ApprovalDecision:
     if isinstance(letter, bool):
         return ApprovalDecision(ask.call_id, letter)
-    ok, reason = letter.get("ok") is True, str(letter.get("reason", ""))
+    ok = letter.get("ok") is True
+    reason = str(letter.get("reason", ""))
     return ApprovalDecision(ask.call_id, ok, reason, letter.get("args"))
 
 

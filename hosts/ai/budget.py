@@ -24,7 +24,8 @@ OUTPUT_TOKENS: Final = 1000
 
 def guess(request: ModelRequestContext) -> int:
     """Estimate the input and output tokens of a request."""
-    asked, messages = request.model_request_parameters, request.messages
+    asked = request.model_request_parameters
+    messages = request.messages
     chars = chars_of(getattr(messages[-1], "instructions", "")) if messages else 0
     for tool in (*asked.function_tools, *asked.output_tools):
         chars += chars_of([tool.name, tool.description, tool.parameters_json_schema])

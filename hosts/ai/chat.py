@@ -339,11 +339,13 @@ class Chat(Agent):
 
     async def _answer(self, prompt: files.Prompt, deps: object, replaces: str | None) -> Reply:
         """Answer a question in its turn, and keep it in the conversation however that ends."""
-        run, question = _this_run(), ModelRequest([UserPromptPart(prompt)])
+        run = _this_run()
+        question = ModelRequest([UserPromptPart(prompt)])
         if deps is not None and self.deps_type is not None:
             deps = typed.read(deps, self.deps_type, "deps=")
         parts = files.parts_of([question])
-        chars, files_bytes = files.chars_of(prompt), sum(map(len, parts.values()))
+        chars = files.chars_of(prompt)
+        files_bytes = sum(map(len, parts.values()))
 
         page_message = await self._page_messages.get(run.id) if run.events() else None
 
@@ -371,7 +373,8 @@ class Chat(Agent):
             is_kept = (has_failed and not replaces) or run.is_cancelled()
             if is_kept and (channel := run.events()):  # not a dry run
                 deltas = (event["text"] for event in channel.items() if event["kind"] == "text")
-                text, mark = "".join(deltas), STOPPED if run.is_cancelled() else FAILED
+                text = "".join(deltas)
+                mark = STOPPED if run.is_cancelled() else FAILED
                 # A stop can still arrive, so the run's status does not tell a page the mark.
                 ending = for_page("mark", description=mark)
                 channel.add_once(f"mark/{run.retries}/{mark}", encoded(ending, "an event"))
@@ -405,7 +408,9 @@ class Chat(Agent):
     async def _ask_model(
         self, prompt: files.Prompt, deps: object, conversation: Conversation, draft: Draft
     ) -> Reply:
-        chars, event_of, usage = files.chars_of(prompt), draft.event_of, RunUsage()
+        chars = files.chars_of(prompt)
+        event_of = draft.event_of
+        usage = RunUsage()
         settings = settings_of(self, conversation.settings)
         if (body := _this_run()).retries:
             # The model may be why it failed. Other settings would change the recorded steps.
@@ -626,7 +631,8 @@ class Chat(Agent):
         Raises:
             Refused: The outcome of a tool call is unknown, so a retry could repeat its effect.
         """
-        pending, draft = await self._pending_runs(), await self.state.get(DRAFT)
+        pending = await self._pending_runs()
+        draft = await self.state.get(DRAFT)
         if run in pending or run == (await self._transcript.read()).last_run:
             return True
         if draft is None or draft[0] != run:  # a question, cut, load or fork moves it to the log
@@ -691,7 +697,8 @@ class Chat(Agent):
         async def stop() -> tuple[str, list[str]]:
             runs = pending = await self._pending_runs()
             if matches := [at for at, run in enumerate(runs) if question in (None, key_of(run))]:
-                question_id, runs = runs[matches[-1]], runs[matches[-1] :]
+                question_id = runs[matches[-1]]
+                runs = runs[matches[-1] :]
             else:
                 _, question_id, _ = self._find(await self._transcript.visible(), question)
             for run in reversed(runs):
@@ -746,7 +753,8 @@ class Chat(Agent):
         Raises:
             Unavailable: The chat cannot be reached.
         """
-        line, conversation = await self.pending(), await self._transcript.visible()
+        line = await self.pending()
+        conversation = await self._transcript.visible()
         for run, start in reversed(line):
             if key_of(run) == key:
                 return run, start == text[:SHOWN_CHARS], run == line[-1].run, False
@@ -987,7 +995,8 @@ class Chat(Agent):
         """
         if (turn := current_turn.get()) is None or not turn.shared:
             raise UsageError("call delete() through a proxy, or as self.me.tell.delete_chat()")
-        group, runs = self._activation.host.context.group, self._services.all_runs
+        group = self._activation.host.context.group
+        runs = self._services.all_runs
         is_erased = False
 
         async def erase() -> None:  # unless a new question has come

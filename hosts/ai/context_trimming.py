@@ -94,7 +94,8 @@ class Shortener(AbstractCapability[Any]):
 
     async def _summary(self, text: str, chars_max: int | None) -> str:
         """Summarise the text, piece by piece if it does not fit one request."""
-        summary, piece_chars = "", len(text)
+        summary = ""
+        piece_chars = len(text)
         while text:
             earlier = f"earlier: {summary}\n" if summary else ""
             try:
@@ -110,11 +111,13 @@ class Shortener(AbstractCapability[Any]):
                 if piece_chars < CLIPPED_CHARS_MIN:
                     break
                 chars_max = min(chars_max or piece_chars, piece_chars // 2)
-                summary, text = summary[:chars_max], text[-piece_chars * SUMMARY_REQUESTS_MAX :]
+                summary = summary[:chars_max]
+                text = text[-piece_chars * SUMMARY_REQUESTS_MAX :]
         return summary
 
     async def _ask(self, text: str, chars_max: int | None) -> str:
-        settings, usage = self._settings, RunUsage()
+        settings = self._settings
+        usage = RunUsage()
         wanted = settings.context_chars_max // 20
         inherited = settings.model_settings or {}
         model_settings: Any = {
@@ -144,7 +147,8 @@ class Shortener(AbstractCapability[Any]):
             if not is_service_error(error):
                 self._repeat_with_less(ctx, request_context, is_refused=is_permanent(error))
             raise error
-        conversation, limit = self._conversation, f"one request can be ({error!s:.300})"
+        conversation = self._conversation
+        limit = f"one request can be ({error!s:.300})"
         earlier = conversation.context_chars()
         sizes = [
             min(chars, self._part_chars_max or chars)

@@ -228,8 +228,10 @@ def entry_of(event: Any, place: int) -> Entry:
             for part in files.all_parts(messages):
                 if isinstance(part, UserPromptPart):
                     chars += files.chars_of(part.content) - len(files.shown(part.content))
-            stored, size_bytes = files.references(messages), len(text.encode())
-            calls, questions = _calls(messages), tuple(_questions(messages))
+            stored = files.references(messages)
+            size_bytes = len(text.encode())
+            calls = _calls(messages)
+            questions = tuple(_questions(messages))
             entry = Entry({"exchange": text}, lines, chars, calls, stored, size_bytes, questions)
             mark = messages and (messages[-1].metadata or {}).get(REJECTED)
             entry = entry._replace(is_rejected=bool(mark))
@@ -273,9 +275,11 @@ class Conversation:
         self.forgotten = base["forgotten"]
         for first, last, detail in base["kept"]:
             for number in range(first, last + 1):
-                event, place = events[number] if number else exchange([]), len(self.entries)
+                event = events[number] if number else exchange([])
+                place = len(self.entries)
                 if "note" in event:
-                    event, detail = {**event, "covers": detail}, WHOLE
+                    event = {**event, "covers": detail}
+                    detail = WHOLE
                 entry = entry_of(event, place)._replace(source=number)
                 if detail != WHOLE:
                     entry = _partial(entry, detail)
@@ -312,7 +316,8 @@ class Conversation:
 
     def copy(self) -> Conversation:
         other = copy(self)
-        other.entries, other.stored = list(self.entries), set(self.stored)
+        other.entries = list(self.entries)
+        other.stored = set(self.stored)
         other._unfinished = dict(self._unfinished)
         return other
 
@@ -366,7 +371,8 @@ class Conversation:
         sizes = [sum(part.size_bytes for part in (one, *one.files)) for one in self.entries]
         most = sum(sizes) / 2
         if up_to is not None:
-            sizes, most = [len(one.lines) for one in self.entries], up_to - self.forgotten
+            sizes = [len(one.lines) for one in self.entries]
+            most = up_to - self.forgotten
         return bisect_left([0, *accumulate(sizes)][:-1], most)
 
     def history(self) -> Iterator[ChatMessage]:

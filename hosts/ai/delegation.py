@@ -133,9 +133,12 @@ class Delegation:
     """The child answers of one chat. `on_asked` runs as a turn when one asks for approval."""
 
     def __init__(self, activation: Activation, on_asked: Callable[[], Awaitable[None]]) -> None:
-        self._activation, self._on_asked = activation, on_asked
-        self._group, self._runs = activation.host.context.group, activation.host.services.all_runs
-        self._agents, self._name = activation.host.services.agents, activation.name
+        self._activation = activation
+        self._on_asked = on_asked
+        self._group = activation.host.context.group
+        self._runs = activation.host.services.all_runs
+        self._agents = activation.host.services.agents
+        self._name = activation.name
         self._children: Children | None = None
         """Those of the answer that last forwarded an approval request."""
 
@@ -218,7 +221,8 @@ class Delegation:
         """Delete the content of some ended runs of the chat, and of their child answers."""
         after = ""
         while page := await self._runs.list(agent=self._name, after=after, limit=BATCH_RUNS):
-            rows, after = (self._group.machine.kv_get(run.id, RUNS) for run in page), page[-1].id
+            rows = (self._group.machine.kv_get(run.id, RUNS) for run in page)
+            after = page[-1].id
             ids = [row.key for row in rows if row and is_erased(row.key, read_run(row.value))]
             await asyncio.gather(*(self._delete(self._runs.get(id_), erase) for id_ in ids))
 
@@ -262,7 +266,9 @@ class Delegation:
 
 async def _forwarded(child: Run[Any], call_id: str) -> AsyncIterator[Stored]:
     """Convert the events of a child into events of the answer whose call `call_id` started it."""
-    is_shown, text, sent_chars = _shows_progress.get(), "", 0
+    is_shown = _shows_progress.get()
+    text = ""
+    sent_chars = 0
     lengths: list[int] = []  # of the text before each event, for retractions
     open_calls: dict[str, str] = {}
     with suppress(errors.QuorateError):  # the tool gets the child's error

@@ -216,7 +216,8 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
         if current_run.get() is None:  # a wrapper's tool calls it from inside its own step
             return await body()
         what = "call" if isinstance(operation_id, engine.ToolsetCallToolId) else name.strip("_")
-        place, asks = _place.get(), isinstance(operation_id, engine.ModelRequestId)
+        place = _place.get()
+        asks = isinstance(operation_id, engine.ModelRequestId)
         streams = isinstance(operation_id, engine.ModelRequestId) and operation_id.streaming
         sees_events = streams and place.sees_events
         timeout = None
@@ -264,7 +265,8 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
 async def _emit_tokens(ctx: RunContext[Any], events: AsyncIterable[AgentStreamEvent]) -> None:
     """Emit the model's text, with a blank line between texts that tool calls separate."""
     apart = any(m.kind == "response" and m.run_id == ctx.run_id and m.text for m in ctx.messages)
-    timeout, in_text = current_timeout.get(), False
+    timeout = current_timeout.get()
+    in_text = False
     async for event in events:
         match event:
             case (
@@ -272,7 +274,8 @@ async def _emit_tokens(ctx: RunContext[Any], events: AsyncIterable[AgentStreamEv
                 | PartDeltaEvent(delta=TextPartDelta(content_delta=text))
             ) if text:
                 await emit(f"\n\n{text}" if apart else text)
-                apart, in_text = False, True
+                apart = False
+                in_text = True
             case _:  # the start of a part of another kind ends the text
                 in_text = in_text and not isinstance(event, PartStartEvent)
         if timeout is not None:

@@ -140,7 +140,8 @@ class Reporter(AbstractCapability[Any]):
             # Some models reuse the IDs of calls.
             name = f"{ctx.run_id}/{ctx.run_step}/{shown['kind']}/{call_id or shown['call_id']}"
             self._counts[name] += 1
-            name, piece = f"{name}/{self._counts[name]}", encoded(event, "an event")
+            name = f"{name}/{self._counts[name]}"
+            piece = encoded(event, "an event")
             self._is_replay |= bool(self._channel.of(name))
             if self._is_replay and shown.get("outcome") == "retried":
                 self._held.append((name, piece))

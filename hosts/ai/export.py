@@ -44,7 +44,8 @@ async def pages(events: AsyncIterator[Event]) -> AsyncIterator[list[Event]]:
         more = sum(len(str(value)) for value in event.values())
         if page and (len(page) == PAGE_EVENTS or chars + more > PAGE_CHARS):
             yield page
-            page, chars = [], 0
+            page = []
+            chars = 0
         page.append(event)
         chars += more
     if page:

@@ -132,10 +132,12 @@ class StandIn:
         act = self._script.popleft() if self._script else _Act(_echo(question))
         if act.status != 200:
             return _refusal(act.status)
-        message, released = _message(act, body, self._count), self._released
+        message = _message(act, body, self._count)
+        released = self._released
         if not body.get("stream"):
             return web.json_response(message)
-        response, words = web.StreamResponse(headers={"Content-Type": "text/event-stream"}), 0
+        response = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
+        words = 0
         with suppress(ConnectionError):
             await response.prepare(request)
             for kind, data in _events(message):
@@ -199,7 +201,8 @@ def _events(message: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
             empty: dict[str, Any] = {"text": ""}
             deltas = [{"type": "text_delta", "text": word} for word in _words(block["text"])]
         else:
-            empty, parts = {"input": dict[str, Any]()}, _words(json.dumps(block["input"]))
+            empty = {"input": dict[str, Any]()}
+            parts = _words(json.dumps(block["input"]))
             deltas = [{"type": "input_json_delta", "partial_json": part} for part in parts]
         yield "content_block_start", {"index": index, "content_block": {**block, **empty}}
         for delta in deltas:

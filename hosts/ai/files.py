@@ -220,7 +220,8 @@ def attached(messages: Sequence[ModelMessage], parts: Mapping[str, bytes]) -> li
 
 def _has_name(file: BinaryContent) -> bool:
     """Return whether a file's identifier differs from the hash that Pydantic AI would give it."""
-    name, unnamed = file.identifier, BinaryContent(file.data, media_type=file.media_type)
+    name = file.identifier
+    unnamed = BinaryContent(file.data, media_type=file.media_type)
     return len(name) != HASH_CHARS or name != unnamed.identifier  # hashing a large file is slow
 
 

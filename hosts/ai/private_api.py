@@ -70,7 +70,8 @@ class KeyedSettings(dict[str, Any]):
         if "idempotency-key" not in map(str.lower, headers):
             headers = {"Idempotency-Key": key, **headers}
         super().__init__(settings, extra_headers=headers)
-        self._has_headers, self._key = "extra_headers" in settings, key
+        self._has_headers = "extra_headers" in settings
+        self._key = key
 
     def __ror__(self, defaults: Any) -> Any:
         settings = dict(self)

@@ -28,7 +28,8 @@ def kind_of(error: QuorateError) -> str:
 def public_text(error: QuorateError) -> str:
     """Log an error, and return its cause and whether to try again."""
     log.warning("a chat request from a browser failed: %r", error)
-    kind, attributes = kind_of(error), vars(error)
+    kind = kind_of(error)
+    attributes = vars(error)
     if tool := attributes.get(FAILED_TOOL):
         advice = "Try" if attributes.get(IS_REPEATABLE) else "Check its effect before you try"
         return f"The answer failed ({tool} raised {kind}). {advice} again."

@@ -57,7 +57,8 @@ NAMES: Final = tuple(one.name for one in fields(Settings))
 
 def settings_of(chat: Agent, changed: Mapping[str, Any] | None = None) -> Settings:
     """Return a chat's options. `changed` is None for a chat that starts. Raises `UsageError`."""
-    names, args = NAMES, {**chat.args, **(changed or {})}
+    names = NAMES
+    args = {**chat.args, **(changed or {})}
     for key in changed or ():
         if key not in names:
             raise UsageError(

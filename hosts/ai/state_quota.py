@@ -83,8 +83,10 @@ class Room:
         """In a turn: take one step towards an empty state. Return False if none is left."""
         if await self._sweep():
             return True
-        old, empty = await self._transcript.read(), Conversation()
-        empty.version, empty.stored = old.version, old.stored
+        old = await self._transcript.read()
+        empty = Conversation()
+        empty.version = old.version
+        empty.stored = old.stored
         if old.stored or old.base(0) != empty.base(0):
             return await self._rebase(empty, 0)
         keys = [key for key in await self._state.keys(limit=self._deletes_max) if key != BASE]

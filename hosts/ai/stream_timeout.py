@@ -87,7 +87,8 @@ class StreamTimeout:
                         hooks := attrgetter(path)(model).event_hooks["response"]
                     ):
                         hooks.append(_on_response)
-        deadline, token = asyncio.timeout(None), current_timeout.set(self)
+        deadline = asyncio.timeout(None)
+        token = current_timeout.set(self)
         self._has_output = False
         self._limit_s = self._other_limit_s
         self._check(deadline, -1)

@@ -89,7 +89,8 @@ class _Layer(WrapperToolset[Any]):
         return self.wrapped.tool_name_conflict_hint
 
     async def get_tools(self, ctx: RunContext[Any]) -> Tools:
-        tools, gate = await super().get_tools(ctx), self.layers.gate
+        tools = await super().get_tools(ctx)
+        gate = self.layers.gate
         self.listed.update(tools)
         return tools if gate is None else gate.on_listed(tools)
 

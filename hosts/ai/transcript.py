@@ -73,7 +73,8 @@ class Transcript:
             if known is None:
                 raise Unreadable(f"chat {self._activation.name!r}: events are missing", b"")
             if base != self._base:
-                self._known, self._base = known, base
+                self._known = known
+                self._base = base
             return known.copy()
 
     async def _start(self, base: Any) -> Conversation | None:
@@ -146,10 +147,12 @@ class Transcript:
 
         Nothing is stored if the question with `replaced_key` has not been removed yet.
         """
-        state, pending = self._activation.state, await self._pending_runs()
+        state = self._activation.state
+        pending = await self._pending_runs()
         if run not in pending or (replaced_key and (await self.visible()).find(replaced_key)):
             return
-        draft, skipped = await state.get(DRAFT), await state.get(SKIPPED, default=[])
+        draft = await state.get(DRAFT)
+        skipped = await state.get(SKIPPED, default=[])
         if draft and draft[0] == run:
             await self._put_draft(run, event_of(draft[1]))
         elif (ahead := pending[: pending.index(run)]) or skipped:
@@ -212,7 +215,8 @@ def in_turn(
     """
     context = activation.host.context
     ended: asyncio.Future[BaseException | None] = context.loop.create_future()
-    attempts, began = 0, False
+    attempts = 0
+    began = False
 
     async def turn(_: object) -> None:
         nonlocal began
@@ -222,7 +226,8 @@ def in_turn(
 
     def post() -> None:
         nonlocal attempts, began
-        attempts, began = attempts + 1, False
+        attempts = attempts + 1
+        began = False
         try:
             activation.post(turn, label=label, done=on_end)
         except Fenced as error:

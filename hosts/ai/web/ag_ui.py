@@ -99,7 +99,8 @@ class AgUi(Protocol):
         calls: dict[str, tuple[Json, list[Json]]] = {}  # with the results after their message
         results: dict[str, list[Json]] = {}
         for event in events_in(frames):
-            id_, call_id = event.get("messageId", ""), event.get("toolCallId", "")
+            id_ = event.get("messageId", "")
+            call_id = event.get("toolCallId", "")
             match event["type"]:
                 case "TEXT_MESSAGE_START" | "REASONING_MESSAGE_START":
                     messages.setdefault(id_, {"id": id_, "role": event["role"], "content": ""})

@@ -85,7 +85,9 @@ async def answer_run(
     Args:
         options: Returns the keyword arguments of a new question.
     """
-    runs, content, key = runs_of(chat), posted.content, key_of_message(posted.message_id)
+    runs = runs_of(chat)
+    content = posted.content
+    key = key_of_message(posted.message_id)
     strings = [item if isinstance(item, str) else item.base64 for item in content]
     name = f"web-{digest(chat.name, posted.message_id, strings)}"
     is_explicit = posted.action in ("edit", "regenerate")

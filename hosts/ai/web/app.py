@@ -79,8 +79,10 @@ class ChatApp:
         if type(body_bytes_max) is not int or body_bytes_max < 1:
             raise UsageError(f"body_bytes_max must be above 0, not {body_bytes_max!r:.60}")
         self._protocol = _protocol_named(protocol)
-        self._chat_of, self._deps_of = chat_of, deps_of
-        self._version, self._body_bytes_max = sdk_version, body_bytes_max
+        self._chat_of = chat_of
+        self._deps_of = deps_of
+        self._version = sdk_version
+        self._body_bytes_max = body_bytes_max
         self._arriving: dict[int, set[str]] = {}
         """For each POST that has not yet started its run, the chats that were stopped since."""
         self._router = Router(
@@ -106,7 +108,8 @@ class ChatApp:
             del self._arriving[id(request)]
 
     async def _answer(self, request: Request, stopped: set[str]) -> Response:
-        body, field = await self._read(request), self._protocol.chat_id_field
+        body = await self._read(request)
+        field = self._protocol.chat_id_field
         chat_id = field_of(body, to_snake(field) if to_snake(field) in body else field, str)
         chat = await self._chat(request, chat_id)
         posted = self._parse(body)  # only for a user whom `chat_of` has admitted
@@ -116,10 +119,12 @@ class ChatApp:
         marks = await self._decide(chat, posted.decisions) if posted.decisions else []
         if marks and not posted.is_last:
             mark = max(marks, key=lambda one: one.start)
-            run, start = await own_run(chat, mark.run), mark.start
+            run = await own_run(chat, mark.run)
+            start = mark.start
         else:
             options = partial(self._question_options, request)
-            run, start = await answer_runs.answer_run(chat, posted, self._protocol, options), 0
+            run = await answer_runs.answer_run(chat, posted, self._protocol, options)
+            start = 0
         if chat.name in stopped:
             await answer_runs.stop(chat)
         return self._stream(chat, chat_id, run, posted, start)

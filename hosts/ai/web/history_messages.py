@@ -41,7 +41,8 @@ async def render(
 
 def _question(question: ModelMessage, protocol: type[Protocol]) -> list[Json]:
     """Return the page's own message with the stored content, or else the adapter's, without ID."""
-    prompt, metadata = prompt_in(question), question.metadata or {}
+    prompt = prompt_in(question)
+    metadata = question.metadata or {}
     assert prompt is not None
     items = [prompt.content] if isinstance(prompt.content, str) else prompt.content
     message: Json = deepcopy(metadata.get(MESSAGE)) or {"id": ""}

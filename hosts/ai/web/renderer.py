@@ -92,7 +92,8 @@ class Renderer:
 
     async def render(self, event: Stored) -> None:
         """Render an event in the form that `PageBudget.shown` returns."""
-        kind, call_id = event["kind"], event.get("call_id", "")
+        kind = event["kind"]
+        call_id = event.get("call_id", "")
         if kind == "mark":  # the answer may yet be retried
             return
         request = event.get("part", "").partition(".")[0] or self._request
@@ -162,7 +163,8 @@ class Renderer:
     # --- text, reasoning and structured output ----------------------------------------------------
 
     async def _delta(self, event: Stored) -> None:
-        kind, block = event["kind"], self._block
+        kind = event["kind"]
+        block = self._block
         text = event["delta" if kind == "partial_output" else "text"]
         is_first = block is None or (block["kind"], block["part"]) != (kind, event["part"])
         if block is None or is_first:
@@ -185,7 +187,8 @@ class Renderer:
 
     async def end_block(self, *, followed_by_text: bool = False) -> None:
         """End the open text, reasoning or structured output."""
-        block, self._block = self._block, None
+        block = self._block
+        self._block = None
         if block is None:
             return
         text = "".join(block["deltas"])
@@ -259,7 +262,8 @@ class Renderer:
         return self.protocol.decided(approval_id, call.id, ok, reason)
 
     async def _result(self, event: Stored, call: OpenCall) -> None:
-        call_id, content = event["call_id"], public_result(event["content"])
+        call_id = event["call_id"]
+        content = public_result(event["content"])
         outcome = event["outcome"] if event["outcome"] in ("success", "denied") else "failed"
         if call.streamed is not None:
             args = _parsed(call.streamed)

@@ -68,7 +68,8 @@ class AnswerResponse:
                         return
                     yield ": keepalive\n\n"
                     continue
-                event, reading = reading.result(), None
+                event = reading.result()
+                reading = None
                 if isinstance(event, events.End):
                     yield self._last(await self._ending(event))
                     return
@@ -102,7 +103,8 @@ class AnswerResponse:
         return await self.writer.fail(public_text(end.error), ending)
 
     def _numbered(self, frames: list[str]) -> str:
-        first, self._count = self._count + 1, self._count + len(frames)
+        first = self._count + 1
+        self._count = self._count + len(frames)
         return "".join(
             f"id: {SseId(self.run.id, self.start, str(number))}\n{frame}"
             for number, frame in enumerate(frames, first)

@@ -81,7 +81,8 @@ class Writer:
         Those are the new arguments of a call, the `error` of a result, and the removal of the
         placeholder for reasoning that was taken back.
         """
-        renderer, frames = self.renderer, self._take()
+        renderer = self.renderer
+        frames = self._take()
         is_due = is_last and (renderer.has_failed_call or self._has_dropped_thinking)
         if is_due or renderer.has_corrected:
             renderer.has_corrected = False
@@ -110,7 +111,8 @@ class Writer:
 
     async def pause(self, asks: dict[str, Approval]) -> list[str]:
         """End with approval requests, given by their IDs."""
-        renderer, protocol = self.renderer, self.renderer.protocol
+        renderer = self.renderer
+        protocol = self.renderer.protocol
         await renderer.end_block()
         waiting = {ask.call_id for ask in asks.values()}
         for call_id, call in renderer.calls.items():
@@ -146,7 +148,8 @@ class Writer:
             ending: The last events of the stored exchange, if they are known.
             has_ended: False if only this response has failed, and the answer goes on.
         """
-        renderer, stream = self.renderer, self.renderer.protocol.stream
+        renderer = self.renderer
+        stream = self.renderer.protocol.stream
         if has_ended and ending is None:
             # The last event may tell how the stored exchange says that the answer has ended.
             last = page_form(self._pieces[-1]) if self._pieces else {}
