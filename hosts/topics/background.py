@@ -100,7 +100,8 @@ class BackgroundWork:
 
     def within(self, seconds: float, work: Work, *names: str) -> None:
         """Schedule a job after `seconds`, unless it is already scheduled sooner."""
-        background_job, at = (work, names), self.group.clock.monotonic() + seconds
+        background_job = (work, names)
+        at = self.group.clock.monotonic() + seconds
         planned = self._timers.get(background_job)
         if self.stopped or (planned is not None and planned[0] <= at):
             return
@@ -186,7 +187,8 @@ class BackgroundWork:
                 batches.append([])
                 marks.append(after)
                 batch_bytes = slot = 0
-            batch, marks[-1] = batches[-1], after
+            batch = batches[-1]
+            marks[-1] = after
             for one in writes:
                 if isinstance(one, rows.Stored):
                     batch.append(rows.put_message(one._replace(slot=slot), self.unique()))

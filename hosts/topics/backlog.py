@@ -81,12 +81,14 @@ class Backlogs:
     """Measures backlogs from this host's copy of the Raft group."""
 
     def __init__(self, background: BackgroundWork, logs: Logs) -> None:
-        self._background, self._logs = background, logs
+        self._background = background
+        self._logs = logs
         self._group = background.group
 
     async def record(self, topic: str) -> Backlog:
         """Measure the backlog, and update its row when it crosses a multiple of half a limit."""
-        backlog, key = await self._measure(topic), rows.key_of(rows.BACKLOG, topic)
+        backlog = await self._measure(topic)
+        key = rows.key_of(rows.BACKLOG, topic)
         share = min(backlog.share // WARNING_SHARE * WARNING_SHARE, WEAK_FULL_SHARE)
         row = [share, backlog.group] if share else None
         if row != rows.get(self._group.machine, key):
@@ -95,7 +97,8 @@ class Backlogs:
 
     async def refuse_if_full(self, topic: str, until: float, *, is_strong: bool) -> None:
         """Raise `Overloaded` if unread messages fill the topic."""
-        group, full = self._group, FULL_SHARE if is_strong else WEAK_FULL_SHARE
+        group = self._group
+        full = FULL_SHARE if is_strong else WEAK_FULL_SHARE
         if rows.get(group.machine, rows.key_of(rows.BACKLOG, topic), [0])[0] < full:
             return
         if is_strong:
@@ -113,7 +116,8 @@ class Backlogs:
         if _share(log, limits, 0) < WARNING_SHARE:
             return Backlog()
         newest = rows.get(self._group.machine, rows.key_of(rows.NEWEST_GROUP, topic))
-        groups, firsts = SubjectIndex[tuple[int, str]](), dict[str, int]()
+        groups = SubjectIndex[tuple[int, str]]()
+        firsts = dict[str, int]()
         async for key, (name, pattern, position, *_) in rows.scan(self._group, rows.GROUP, topic):
             if is_protected(self._group.machine, key, position):
                 firsts[key] = await self._first_claim(key, log.floor) or position + 1

@@ -86,7 +86,8 @@ class GroupConsumer(Consumers):
 
     def __init__(self, host: GroupContext, topic: str, name: str, pattern: str) -> None:
         super().__init__(host.process, topic, name, pattern)
-        self._host, self.background = host, host.background
+        self._host = host
+        self.background = host.background
         self._group = host.background.group
         self._machine = self._group.machine
         self._pattern = Pattern(pattern)
@@ -149,7 +150,8 @@ class GroupConsumer(Consumers):
 
     def _stop_waiting(self) -> None:
         if self._waiter is not None:
-            self._passed, self._waiter = max(self._passed, self._waiter.end()), None
+            self._passed = max(self._passed, self._waiter.end())
+            self._waiter = None
 
     def _claim_key(self, position: int) -> str:
         return rows.key_of(rows.CLAIM, self.claim_of(position))
@@ -174,7 +176,8 @@ class GroupConsumer(Consumers):
                 self.first = None
                 self.refuse(error)
             return self.check_soon()
-        self.first, self._is_deferring = None, False
+        self.first = None
+        self._is_deferring = False
         plan = Round()
         self._plan_releases(index, plan)
         finished, ends = self._plan_ends()
@@ -277,7 +280,8 @@ class GroupConsumer(Consumers):
 
     def _plan_releases(self, index: GroupIndex, plan: Round) -> None:
         """Release this process's claims that no member holds, and count those that have started."""
-        now_ms, own = self.background.now_ms(), index.by_lease.get(self._lease, set[int]())
+        now_ms = self.background.now_ms()
+        own = index.by_lease.get(self._lease, set[int]())
         self.failed = {at: failure for at, failure in self.failed.items() if at in own}
         self.notification.notify()
         self._check_suspect(plan)
@@ -307,7 +311,8 @@ class GroupConsumer(Consumers):
     ) -> None:
         """Take messages if this process has the turn, and keep its place in the line current."""
         ahead = index.ahead_of(self._lease) if self._uses_line else []
-        is_in_line, writes_before = self._lease in index.line, len(plan.writes)
+        is_in_line = self._lease in index.line
+        writes_before = len(plan.writes)
         if self._has_room(plan):
             if not self._has_work_for(log, index, group_row):
                 index.stalled = None
@@ -344,7 +349,8 @@ class GroupConsumer(Consumers):
         """Return whether the processes `ahead` have had their time to take a waiting message."""
         if not ahead:
             return True
-        head, now = (ahead[0], index.line[ahead[0]]), self._now()
+        head = (ahead[0], index.line[ahead[0]])
+        now = self._now()
         if index.stalled is None or index.stalled[0] != head:
             index.stalled = head, now
         left_s = index.stalled[1] + TURN_S * len(ahead) - now
@@ -419,7 +425,8 @@ class GroupConsumer(Consumers):
         return self._put_back(after, failure.row if failure else None, plan)
 
     def _take_over(self, claim: Claim, log: Log, plan: Round, now_ms: int) -> list[Command]:
-        retry, row = next(iter(self.asking)).retry, self._message(log, claim.position)
+        retry = next(iter(self.asking)).retry
+        row = self._message(log, claim.position)
         if row is None or has_survived(self._machine, claim.lease):
             after = attempts.handed_back(claim)
         else:
@@ -438,7 +445,9 @@ class GroupConsumer(Consumers):
         return writes
 
     def _dead_letter(self, claim: Claim, failure: FailedAttempt, plan: Round) -> list[Command]:
-        row, why, cause = failure.row, failure.why, failure.trace or failure.cause
+        row = failure.row
+        why = failure.why
+        cause = failure.trace or failure.cause
         now_ms = self.background.now_ms()
         entry = dead_letters.Entry(
             self._name, self._pattern.text, claim.attempts, why, now_ms, len(row.value)
@@ -472,7 +481,8 @@ class GroupConsumer(Consumers):
 
     def _plan_new(self, log: Log, group_row: Any, plan: Round) -> None:
         """Take messages that nobody has had yet."""
-        before, passed = len(plan.taken), self._passed
+        before = len(plan.taken)
+        passed = self._passed
         if self._has_room(plan) and group_row[2] < (missed := self._missed(log)):
             plan.writes.append(self._take(Claim(missed), None, plan))
         for entry in log.after(passed):

@@ -71,7 +71,9 @@ class Process:
     def __init__(
         self, transport: GroupTransport, loop: asyncio.AbstractEventLoop, apart: CrashIsolation
     ) -> None:
-        self.transport, self.loop, self.apart = transport, loop, apart
+        self.transport = transport
+        self.loop = loop
+        self.apart = apart
         self.suspects: dict[str, tuple[int, float]] = {}
         """Group -> the position of the suspect that it runs here, and when that started."""
 
@@ -80,7 +82,9 @@ class Consumers(ABC):
     """One process's part in one consumer group."""
 
     def __init__(self, process: Process, topic: str, name: str, pattern: str) -> None:
-        self.process, self._topic, self._name = process, topic, name
+        self.process = process
+        self._topic = topic
+        self._name = name
         self._now = process.transport.clock.monotonic
         self._id = rows.key_of(topic, rows.id_of(name, pattern))
         self._lease = 0

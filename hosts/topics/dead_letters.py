@@ -88,7 +88,8 @@ def copied(claim_key: str, row: rows.Row) -> Command:
 
 async def trim(background: BackgroundWork, group_id: str, index: GroupIndex, owner: str) -> None:
     """Delete the earliest dead letters of a group while they exceed their limit."""
-    group, prefix = background.group, rows.key_of(rows.DEAD, group_id, "")
+    group = background.group
+    prefix = rows.key_of(rows.DEAD, group_id, "")
     while (excess_bytes := index.dead_bytes - durable_message.DEAD_BYTES_MAX) > 0:
         keys: list[str] = []
         for row in group.machine.kv_range(prefix=prefix, ns=rows.NAMESPACE, limit=TXN_OPS_MAX // 2):
@@ -115,7 +116,8 @@ def copy_of(machine: Machine, key: str) -> bytes | None:
 
 async def page(background: BackgroundWork, topic: str, group: str, after: str) -> Page:
     """Return the dead letters that follow the ID `after`, of one group or ("") of all."""
-    machine, prefix = background.group.machine, rows.key_of(rows.DEAD, topic, "")
+    machine = background.group.machine
+    prefix = rows.key_of(rows.DEAD, topic, "")
     start = prefix + (after and check_id(after).replace("-", "*") + "\0")
     found: list[list[Any]] = []
     size_bytes = 0

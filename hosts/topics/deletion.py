@@ -38,8 +38,11 @@ class Deleter:
         declared: PendingDeclarations,
         retention: Retention,
     ) -> None:
-        self._background, self._logs, self._unsequenced = background, logs, unsequenced
-        self._declared, self._retention = declared, retention
+        self._background = background
+        self._logs = logs
+        self._unsequenced = unsequenced
+        self._declared = declared
+        self._retention = retention
         self._group = background.group
 
     async def purge(self, topic: str, timeout: float | None) -> int:
@@ -53,13 +56,15 @@ class Deleter:
     async def _run(
         self, work: Callable[[str, int], Awaitable[int]], topic: str, timeout: float | None
     ) -> int:
-        seconds, has_begun = self._group.seconds(timeout), False
+        seconds = self._group.seconds(timeout)
+        has_begun = False
         try:
             async with asyncio.timeout(seconds):
                 await self._group.read_point("linearizable", seconds)
                 await self._declared.wait()
                 await self._unsequenced.wait_placed(topic)
-                last, has_begun = (await self._logs.of(topic)).last, True
+                last = (await self._logs.of(topic)).last
+                has_begun = True
                 with OutcomeTracker(may_be_applied=True):
                     return await work(topic, last)
         except (TimeoutError, Unavailable) as error:
@@ -85,7 +90,8 @@ class Deleter:
             found += (await kv.delete_prefix(prefix + "*")).deleted
         await self._delete_claims(topic, last, of_dead_letters=True)
         found += await self._drop(topic, last)
-        machine, floor_key = self._group.machine, rows.key_of(rows.FLOOR, topic)
+        machine = self._group.machine
+        floor_key = rows.key_of(rows.FLOOR, topic)
         if not machine.kv_range(prefix=rows.key_of(rows.HANDLER, topic, ""), ns=rows.NAMESPACE):
             await self._background.write([], [rows.delete(rows.key_of(rows.ROUTED, topic))])
         if last:

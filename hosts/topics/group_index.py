@@ -28,8 +28,10 @@ class GroupIndex:
     """The claims, dead letters and line of the consumer group with the key `group_id`."""
 
     def __init__(self, group: Group, group_id: str) -> None:
-        self._group, self._id = group, group_id
-        self._unread, self._start = list(KINDS), ""
+        self._group = group
+        self._id = group_id
+        self._unread = list(KINDS)
+        self._start = ""
         self.claims: dict[int, Claim] = {}
         self.stored: dict[int, list[Any]] = {}
         """The claims as their rows have them: other releases write other fields."""
@@ -67,7 +69,8 @@ class GroupIndex:
             if len(page) == PAGE_ROWS:
                 self._start = page[-1].key + "\0"
                 return
-            self._unread, self._start = self._unread[1:], ""
+            self._unread = self._unread[1:]
+            self._start = ""
         self.line = dict(sorted(self.line.items(), key=itemgetter(1)))
 
     # --- events -----------------------------------------------------------------------------------
@@ -101,7 +104,8 @@ class GroupIndex:
 
     def _add_claim(self, stored: list[Any]) -> None:
         claim = attempts.read_claim(stored)
-        self.claims[claim.position], self.stored[claim.position] = claim, stored
+        self.claims[claim.position] = claim
+        self.stored[claim.position] = stored
         if not claim.lease:
             heappush(self._delayed, (claim.due_ms, claim.position))
             return

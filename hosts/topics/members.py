@@ -63,8 +63,10 @@ class Member:
     """
 
     def __init__(self, share: Consumers, first: int, retry: Retry, timeout_s: float | None) -> None:
-        self._share, self._transport = share, share.process.transport
-        self.retry, self.timeout_s = retry, timeout_s
+        self._share = share
+        self._transport = share.process.transport
+        self.retry = retry
+        self.timeout_s = timeout_s
         self._position = max(0, first)
         self._held: Row | Compacted | None = None
         self._refusal: QuorateError | None = None
@@ -88,7 +90,8 @@ class Member:
         return self._held is not None and self._position in self._share.held
 
     def take(self, position: int, given: Row | Compacted) -> None:
-        self._position, self._held = position, given
+        self._position = position
+        self._held = given
         self.notification.notify()
 
     def refuse(self, error: QuorateError) -> None:
@@ -122,7 +125,8 @@ class Member:
             share.check_soon()  # it may have to leave the group's line
             raise
         finally:
-            self._is_asking, self._refusal = False, None
+            self._is_asking = False
+            self._refusal = None
             share.asking.pop(self, None)
         if isinstance(given, Compacted):
             self.finish()
@@ -151,7 +155,8 @@ class Member:
             del self._share.working[self]
 
     async def _attempt(self, handle: Handle, row: Row) -> None:
-        task, limit = asyncio.current_task(), asyncio.timeout(self.timeout_s)
+        task = asyncio.current_task()
+        limit = asyncio.timeout(self.timeout_s)
         self._is_interrupted = False
         try:
             with tracing.resumed(row.carried, f"topic {row.topic}"):
@@ -199,8 +204,11 @@ class Member:
         Args:
             cause: Why the attempt failed. None hands the message back without counting.
         """
-        share, held = self._share, self._held
-        self._held, self._task, self._is_overdue = None, None, False
+        share = self._share
+        held = self._held
+        self._held = None
+        self._task = None
+        self._is_overdue = False
         self._timer.cancel()
         if held is None or share.held.pop(self._position, None) is None:
             return
@@ -237,7 +245,8 @@ class Member:
         """Release the message of a consumer that has gone. Safe in any thread, at any moment."""
         if self in self._share.working:
             return  # the loop that ends was refused, and the message belongs to `work`
-        share, held = self._share, self._held
+        share = self._share
+        held = self._held
         self._is_overdue = False
         if held is not None and not self._is_asking and not share.is_stopped:
             self._is_left = True

@@ -67,7 +67,9 @@ class Waiter:
     """Waits at the end of a log until `wake()` is called, once."""
 
     def __init__(self, log: Log, pattern: Pattern, wake: Callable[[], object]) -> None:
-        self._log, self._pattern, self._wake = log, pattern, wake
+        self._log = log
+        self._pattern = pattern
+        self._wake = wake
         self._upto: int | None = None
         log.waiters.add(pattern, self)
 
@@ -91,7 +93,8 @@ class Log:
     """The index of one topic. `packs` caches decoded rows by key, for all topics."""
 
     def __init__(self, background: BackgroundWork, topic: str, packs: dict[str, rows.Pack]) -> None:
-        self._group, self._packs = background.group, packs
+        self._group = background.group
+        self._packs = packs
         self._prefix = rows.key_of(rows.MESSAGE, topic, "")
         self._read_to: str | None = ""
         """The last key that was read, or None once all were read."""
@@ -124,7 +127,8 @@ class Log:
             self.on_floor(self.floor)
 
     def _read_rows(self, after: str) -> None:
-        limit, size_bytes = self._page_rows, self.size_bytes
+        limit = self._page_rows
+        size_bytes = self.size_bytes
         page = self._group.machine.kv_range(
             prefix=self._prefix, start=after + "\0", ns=rows.NAMESPACE, limit=limit
         )
@@ -142,7 +146,8 @@ class Log:
         if self._read_to is not None and key > self._read_to:
             return  # a later page has it
         stored = rows.read_stored(record)
-        subjects, sizes = stored.subjects, [len(record)]
+        subjects = stored.subjects
+        sizes = [len(record)]
         if self.waiters:
             for subject in dict.fromkeys(subjects):
                 self.wake(subject)
@@ -151,7 +156,8 @@ class Log:
             sizes = [len(value) + rest + PACKED_BYTES for value in stored.values]
         positions = count(revision * rows.SLOTS + stored.slot)
         at_ms = repeat(stored.cluster_ms or stored.at_ms)
-        strand, numbers = repeat(stored.strand), count(stored.number)
+        strand = repeat(stored.strand)
+        numbers = count(stored.number)
         fields = zip(positions, repeat(key), subjects, at_ms, sizes, strand, numbers)
         entries = map(_new_entry, fields)
         self.size_bytes += sum(sizes)
@@ -254,7 +260,8 @@ class Logs:
     async def with_group(self, topic: str, id_: str) -> tuple[Log, GroupIndex]:
         """Like `of`, and also return the index of a consumer group."""
         while True:
-            log, index = await self.of(topic), self.groups.get((topic, id_))
+            log = await self.of(topic)
+            index = self.groups.get((topic, id_))
             if index is None:
                 index = GroupIndex(self._background.group, rows.key_of(topic, id_))
                 self.groups[topic, id_] = index
@@ -265,7 +272,8 @@ class Logs:
             await asyncio.sleep(0)
 
     async def _sweep(self) -> None:
-        now, machine = self._now(), self._background.group.machine
+        now = self._now()
+        machine = self._background.group.machine
         for topic, log in list(self.open.items()):
             is_recent = now - log.used_at < (UNUSED_S if log.entries else SWEEP_S)
             if not (is_recent or log.waiters or log.busy_readers):
@@ -281,7 +289,9 @@ class Logs:
 
     def forget(self) -> None:
         """Drop all indexes and wake their waiters, after a snapshot or at shutdown."""
-        logs, self.open, self.groups = self.open, {}, {}
+        logs = self.open
+        self.open = {}
+        self.groups = {}
         for topic, log in logs.items():
             if log.busy_readers and not self._background.stopped:
                 self.track(topic, log.busy_readers)

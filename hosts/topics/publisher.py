@@ -77,7 +77,9 @@ class Publisher:
         declared: PendingDeclarations,
         backlogs: Backlogs,
     ) -> None:
-        self._background, self._unsequenced, self._declared = background, unsequenced, declared
+        self._background = background
+        self._unsequenced = unsequenced
+        self._declared = declared
         self._backlogs = backlogs
         self._group = background.group
         self.total = 0
@@ -101,13 +103,16 @@ class Publisher:
         return self._row(topic, draft_of(topic, subject, value, None))
 
     def _row(self, topic: str, draft: Draft) -> Row:
-        (subject, data, carried), (at_ms, now_ms) = draft, self._now_ms()
-        id_, host = self._background.unique(), self._group.host_id
+        subject, data, carried = draft
+        at_ms, now_ms = self._now_ms()
+        id_ = self._background.unique()
+        host = self._group.host_id
         return Row(topic, subject, data, id_, at_ms, host, carried, cluster_ms=now_ms)
 
     def _pack(self, topic: str, drafts: list[Draft]) -> rows.Pack:
         subjects, values, carried = map(list[Any], zip(*drafts, strict=True))
-        (at_ms, now_ms), background = self._now_ms(), self._background
+        at_ms, now_ms = self._now_ms()
+        background = self._background
         return rows.Pack(
             *(rows.PACK_FORMAT, topic, subjects, values, carried),
             *(background.run, background.reserve(len(drafts)), at_ms, self._group.host_id, now_ms),
@@ -133,7 +138,8 @@ class Publisher:
 
     async def publish(self, topic: str, draft: Draft, options: Any) -> Receipt:
         """See `Topic.publish`."""
-        store, level = self._store, options.get("consistency", "strong")
+        store = self._store
+        level = options.get("consistency", "strong")
         if (
             store.agreed
             and not self._waiting_publishes
@@ -175,7 +181,9 @@ class Publisher:
 
     async def _wait_for_definition(self, until: float) -> None:
         """Wait until the store is ready, and then continue in the order of arrival."""
-        store, waiting, ticket = self._store, self._waiting_publishes, object()
+        store = self._store
+        waiting = self._waiting_publishes
+        ticket = object()
         waiting[ticket] = None
         try:
             await store.ready(until)
@@ -189,7 +197,8 @@ class Publisher:
     async def _write_batch(
         self, topic: str, calls: list[tuple[Draft, UpdateRequest]], until: float
     ) -> Iterator[Receipt]:
-        drafts, request = [draft for draft, _ in calls], calls[0][1]._replace(until=until)
+        drafts = [draft for draft, _ in calls]
+        request = calls[0][1]._replace(until=until)
         return _receipts(await self._write(topic, drafts, request), len(drafts))
 
     async def _write(self, topic: str, drafts: list[Draft], request: UpdateRequest) -> Receipt:
@@ -197,7 +206,8 @@ class Publisher:
         write = self._strongly if request.level == "strong" else self._here
         if len(drafts) > 1:
             return await write(self._pack(topic, drafts), request)
-        row, plane = self._row(topic, drafts[0]), self._store.core.plane
+        row = self._row(topic, drafts[0])
+        plane = self._store.core.plane
         if request.retry is None:
             return await write(row, request)
         id_ = request.request_id or row.id
@@ -236,7 +246,8 @@ class Publisher:
 
     async def _when_placed(self, row: Row, request: UpdateRequest) -> Receipt:
         """Wait until a message that was published without the group has its position in it."""
-        core, group = self._store.core, self._group
+        core = self._store.core
+        group = self._group
         plane = core.plane
         store_options.refuse_local_options(core.what(row.topic), request)
         first = await self._here(row, request)
@@ -286,7 +297,8 @@ class Publisher:
         return receipt._replace(version=Version(actor, last + 1 - len(row.subjects), stamp))
 
     async def _strongly(self, row: Stored, request: UpdateRequest) -> Receipt:
-        core, group = self._store.core, self._group
+        core = self._store.core
+        group = self._group
         plane = core.plane
         store_options.refuse_local_options(core.what(row.topic), request)
         await core.refuse_without_majority(row.topic, request.until)

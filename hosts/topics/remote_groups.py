@@ -85,7 +85,9 @@ def _retry_of(policy: Policy) -> Retry:
 
 def failed_of(position: int, failure: FailedAttempt) -> Failed:
     """Reduce a failure to plain values. Only the process that raised the error has its class."""
-    error, retry, wait_s = failure.error, failure.retry, None
+    error = failure.error
+    retry = failure.retry
+    wait_s = None
     if error is not None:
         wait_s = retry_after_s(error)
         retry = retry if is_retried(error, retry.on) else Retry(1)
@@ -98,7 +100,8 @@ class _RemoteMember:
     is_busy = False
 
     def __init__(self, retry: Retry, taken: list[tuple[int, bytes | None]]) -> None:
-        self.retry, self._taken = retry, taken
+        self.retry = retry
+        self._taken = taken
         self.notification = Signal(asyncio.Future)
 
     def take(self, position: int, given: Row | Compacted) -> None:
@@ -120,8 +123,10 @@ class DelegatedConsumer(GroupConsumer):
         process = Process(group, host.process.loop, CrashIsolation())
         super().__init__(host._replace(process=process), *which)
         now = self._now()
-        self._state, self._passed = state, passed
-        self._lease, self.first = state.get("lease", 0), state.get("first")
+        self._state = state
+        self._passed = passed
+        self._lease = state.get("lease", 0)
+        self.first = state.get("first")
         self._generation = state.get("generation", 0)
         self._generation_key = rows.key_of(rows.GENERATION, self._id, f"{self._lease:x}")
         self._taken: list[tuple[int, bytes | None]] = []

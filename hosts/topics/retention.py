@@ -42,7 +42,9 @@ class Retention:
     def __init__(
         self, background: BackgroundWork, logs: Logs, router: Router, backlogs: Backlogs
     ) -> None:
-        self._background, self._logs, self._router = background, logs, router
+        self._background = background
+        self._logs = logs
+        self._router = router
         self._backlogs = backlogs
         self._grown_bytes = Counter[str]()
         self._group = background.group
@@ -105,7 +107,8 @@ class Retention:
         # A group that is created from here on is not notified, so nothing is dropped then.
         newest = rows.key_of(rows.NEWEST_GROUP, topic)
         same_groups = [rows.still(newest, rows.get(self._group.machine, newest))]
-        floor, last = log.floor, going[-1]
+        floor = log.floor
+        last = going[-1]
         ends = dict(zip(map(_KEY, going), map(_POSITION, going), strict=True))
         steps: list[Step] = [(position, [rows.delete(key)]) for key, position in ends.items()]
         if (following := next(log.after(last.position), None)) and following.key == last.key:
@@ -126,12 +129,15 @@ class Retention:
         for entry in first[count:]:
             if excess_bytes <= 0 and entry.at_ms > since_ms:
                 break
-            count, excess_bytes = count + 1, excess_bytes - entry.size_bytes
+            count = count + 1
+            excess_bytes = excess_bytes - entry.size_bytes
         return first[:count]
 
     async def _tell_groups(self, topic: str, going: list[Entry]) -> list[str]:
-        groups, names = SubjectIndex[tuple[str, int]](), dict[str, str]()
-        machine, protected = self._group.machine, set[str]()
+        groups = SubjectIndex[tuple[str, int]]()
+        names = dict[str, str]()
+        machine = self._group.machine
+        protected = set[str]()
         is_current = machine.command_version >= SAFE_DEFAULTS_VERSION
         async for key, (name, pattern, position, *_) in rows.scan(self._group, rows.GROUP, topic):
             if position < going[-1].position:

@@ -53,7 +53,10 @@ class Router:
         start: Callable[[str, str], Awaitable[object]],
         give_up: Callable[[Row, str, Exception], None],
     ) -> None:
-        self._background, self._logs, self._start, self._give_up = background, logs, start, give_up
+        self._background = background
+        self._logs = logs
+        self._start = start
+        self._give_up = give_up
         self._group = background.group
         self._handlers: dict[str, SubjectIndex[tuple[int, Handler]]] = {}
         """By topic, each with the position after which it gets messages."""
@@ -70,7 +73,10 @@ class Router:
 
     def forget(self) -> None:
         """Clear the caches, because events were missed."""
-        self._handlers, self._passed, self._living, self._read_to = {}, {}, {}, ""
+        self._handlers = {}
+        self._passed = {}
+        self._living = {}
+        self._read_to = ""
 
     def forget_handlers(self, topic: str) -> None:
         """Drop a topic's cached handlers, because they changed."""
@@ -138,12 +144,14 @@ class Router:
     def _steps(self, topic: str, log: Log, mark: list[Any]) -> Iterator[Step]:
         quiet = True
         for entry in log.after(self.routed(topic, log)):
-            row, body = None, b""
+            row = None
+            body = b""
             for (name, method), handler in sorted(self._targets(topic, entry).items()):
                 after = [entry.position, name, method]
                 if after <= mark:
                     continue
-                quiet, row = False, row or log.row(entry)
+                quiet = False
+                row = row or log.row(entry)
                 try:
                     check_name(name)
                     body = body or encode_call((vars(row.message()),), {}, method)
@@ -213,7 +221,8 @@ class Router:
 
     async def _activate(self, name: str) -> None:
         """Keep an agent started for as long as messages wait for it, even if it stops meanwhile."""
-        machine, key = self._group.machine, rows.key_of(rows.WANTED, name)
+        machine = self._group.machine
+        key = rows.key_of(rows.WANTED, name)
         wanted = machine.kv_get(key, rows.NAMESPACE)
         if wanted is None or not self._group.leads:
             return
@@ -224,10 +233,8 @@ class Router:
             return
         if machine.agent(name) is None:
             async with self._starting:
-                what, error_log = (
-                    f"the start of topic handler {name!r}",
-                    self._background.context.error_log,
-                )
+                what = f"the start of topic handler {name!r}"
+                error_log = self._background.context.error_log
                 try:
                     await self._start(codec.loads(wanted.value), name)
                     error_log.succeeded(what)

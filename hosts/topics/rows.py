@@ -262,7 +262,8 @@ def options_of(machine: Machine, topic: str) -> dict[str, Any]:
 
 def topics_of(machine: Machine, after: str = "") -> Iterator[str]:
     """Yield the topics that have messages, with one lookup for each."""
-    prefix, after = key_of(MESSAGE, ""), after and check_word(after, "topic")
+    prefix = key_of(MESSAGE, "")
+    after = after and check_word(after, "topic")
     while True:
         start = f"{prefix}{after}+" if after else prefix  # `+` sorts directly after `*`
         page = machine.kv_range(prefix=prefix, start=start, ns=NAMESPACE, limit=1)

@@ -66,7 +66,9 @@ class StatelessWorkers:
     """Takes and ends messages for such workers. `delegate` is `Topics.delegated`."""
 
     def __init__(self, background: BackgroundWork, delegate: Delegate) -> None:
-        self._background, self._group, self._delegate = background, background.group, delegate
+        self._background = background
+        self._group = background.group
+        self._delegate = delegate
         self._turns = WeakValueDictionary[ConsumerGroupId, asyncio.Lock]()
         """Workers claim one at a time, so that a new message does not cost each of them a lease."""
 

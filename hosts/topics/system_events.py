@@ -35,7 +35,9 @@ class SystemEvents:
     def __init__(
         self, background: BackgroundWork, declared: PendingDeclarations, publisher: Publisher
     ) -> None:
-        self._background, self._declared, self._publisher = background, declared, publisher
+        self._background = background
+        self._declared = declared
+        self._publisher = publisher
         self._group = background.group
         self._waiting: deque[Row] = deque()
         self._next = 0
@@ -88,7 +90,8 @@ class SystemEvents:
     def on_agents(self, revision: int) -> None:
         """Handle a log entry that changed agents, starting at this revision."""
         if self._caught_up:
-            self._caught_up, self._next = False, revision
+            self._caught_up = False
+            self._next = revision
         self._background.soon(self._tell_of_agents)
 
     def _row(self, subject: str, **value: Any) -> Row:
@@ -102,7 +105,8 @@ class SystemEvents:
         first = max(mark[0], self._next, machine.events_oldest_revision)
         events, following = machine.read_events(first)
         if not await self._background.advance(AGENT_EVENTS, mark, self._steps(events, mark)):
-            self._next, self._caught_up = following, following > machine.revision or not events
+            self._next = following
+            self._caught_up = following > machine.revision or not events
         self._background.soon(self._tell_of_agents)
 
     def _steps(self, events: list[Event], mark: list[int]) -> Iterator[Step]:
@@ -122,7 +126,8 @@ class SystemEvents:
         if not self.active:
             return
         self._background.within(CHECK_S, self._tell_of_hosts)
-        group, members = self._group, sorted(self._background.context.members())
+        group = self._group
+        members = sorted(self._background.context.members())
         down = [host for host in members if host in self.unreachable()]
         mark = rows.get(group.machine, HOST_EVENTS)
         now: list[Any] = [group.term, members, down]

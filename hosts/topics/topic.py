@@ -278,7 +278,8 @@ class TopicWatch[T](PublicApi):
     _quorate_hidden = "reader"
 
     def __init__(self, reader: Reader | Member, kind: type[T] | None) -> None:
-        self.reader, self._kind = reader, kind
+        self.reader = reader
+        self._kind = kind
         self._watch: Self | None = None
 
     @property

@@ -102,7 +102,8 @@ class Topics:
     ) -> Member:
         """Return a new member of a consumer group, which starts at `place` if it is new."""
         topic, group, pattern = which
-        first, key = self._start_of(topic, place)[0], (topic, rows.id_of(group, pattern))
+        first = self._start_of(topic, place)[0]
+        key = (topic, rows.id_of(group, pattern))
         if (share := self._known_shares.get(key)) is None:
             share = self._known_shares[key] = GroupConsumer(
                 self._group_context, topic, group, pattern

@@ -55,7 +55,9 @@ class UnsequencedMessages:
     """One host's unpositioned messages. `declared()` waits until the group has its handlers."""
 
     def __init__(self, background: BackgroundWork, logs: Logs, declared: Work) -> None:
-        self._background, self._logs, self._declared = background, logs, declared
+        self._background = background
+        self._logs = logs
+        self._declared = declared
         self._request_handler = background.context.request_handler
         self._number = 0
         self._changed: dict[str, None] = {}
@@ -72,7 +74,9 @@ class UnsequencedMessages:
 
     def put(self, row: Stored, deps: dict[int, int] | None, floor: int) -> Update:
         """Number and store messages, without yielding in between. Raises `Overloaded`."""
-        name, number, count = self._background.run, self._number + 1, len(row.subjects)
+        name = self._background.run
+        number = self._number + 1
+        count = len(row.subjects)
         own = self.strands.get(name)
         if own and (
             own.messages + count > WAITING_MESSAGES_MAX or own.size_bytes > WAITING_BYTES_MAX
@@ -83,7 +87,8 @@ class UnsequencedMessages:
                 retry_after=FULL_RETRY_AFTER_S,
             )
         row = row._replace(strand=name, number=number)
-        replica, data = self._request_handler().plane.replica, row.encode()
+        replica = self._request_handler().plane.replica
+        data = row.encode()
         replica.writer.space.charge(len(data))
         if count > 1:  # the receipt of each message has its own sequence number
             replica.admit(1, len(data))
@@ -146,7 +151,8 @@ class UnsequencedMessages:
         self._changed[key] = None
 
     async def _read(self) -> None:
-        changed, self._changed = self._changed, {}
+        changed = self._changed
+        self._changed = {}
         replica = self._request_handler().plane.replica
         for key in changed:
             state = replica.read(STORE, key)
@@ -190,7 +196,8 @@ class UnsequencedMessages:
         if strand is None:
             return
         placed = self.placed(name)
-        count, strand.placed = bisect_right(strand.waiting, placed, key=_LAST), placed
+        count = bisect_right(strand.waiting, placed, key=_LAST)
+        strand.placed = placed
         for topic in {row.topic for row in strand.waiting[:count]}:
             of_topic = self._topics[topic]
             found = of_topic[name]
@@ -222,7 +229,8 @@ class UnsequencedMessages:
         # store. They never arrive, so skip them. The first revision is that time in microseconds.
         first = min((number for number in strand.stored if number > strand.placed), default=None)
         group = self._background.group
-        began_at_ms, now_ms = group.machine.first_revision / 1000, group.clock.wall() * 1000
+        began_at_ms = group.machine.first_revision / 1000
+        now_ms = group.clock.wall() * 1000
         if first is not None and strand.stored[first].at_ms < began_at_ms < now_ms:
             yield first - 1, []
 
@@ -231,7 +239,8 @@ class UnsequencedMessages:
         strand = self.strands.get(name)
         if strand is None:
             return
-        key, mark = rows.key_of(rows.STRAND, name), strand.placed or None
+        key = rows.key_of(rows.STRAND, name)
+        mark = strand.placed or None
         await self._background.advance(key, mark, self._steps(strand))
         replica = self._request_handler().plane.replica
         over = [number for number in strand.stored if number <= strand.placed]

@@ -52,8 +52,11 @@ class Reader:
         pattern: str,
         place: Place,
     ) -> None:
-        self._group, self._logs, self._unsequenced = background.group, logs, unsequenced
-        self._topic, self.pattern = topic, Pattern(pattern)
+        self._group = background.group
+        self._logs = logs
+        self._unsequenced = unsequenced
+        self._topic = topic
+        self.pattern = Pattern(pattern)
         self.position, self.ahead = place
         self._notification = Signal(background.group.own_loop.create_future)
         self._waiter: Waiter | None = None
@@ -89,7 +92,8 @@ class Reader:
                 try:
                     await self._notification.wait()
                 finally:
-                    self.position, self._waiter = max(self.position, waiter.end()), None
+                    self.position = max(self.position, waiter.end())
+                    self._waiter = None
                     log.busy_readers.add(self)  # the wait may have been cancelled
 
     async def _catch_up(self) -> None:
@@ -100,14 +104,17 @@ class Reader:
         with suppress(Unavailable):
             machine = await self._group.read_point("linearizable", None)
             if self.position > rows.behind(machine.revision):
-                cursor, self.position, self.ahead = self.position, 0, {}
+                cursor = self.position
+                self.position = 0
+                self.ahead = {}
                 raise Compacted(
                     f"topic {self._topic!r}: cursor {cursor} is from another cluster, or from "
                     "before this one was wiped; the watch continues with the oldest message"
                 )
 
     def _next_placed(self, log: Log) -> Row | None:
-        before, self.position = self.position, max(self.position, log.floor, 1)
+        before = self.position
+        self.position = max(self.position, log.floor, 1)
         if 0 < before < log.floor:
             raise Compacted(
                 f"topic {self._topic!r} has dropped messages after this cursor; the watch "
