@@ -84,7 +84,8 @@ class ConsumerRegistry:
 
     def asked(self, queue: str, stage: int, *, wait: bool) -> None:
         """Count a request for a job that has just been made."""
-        now, last = self._now(), self._asked.pop((queue, stage), None)
+        now = self._now()
+        last = self._asked.pop((queue, stage), None)
         self._asked[queue, stage] = now, "take" if wait else "poll"
         drop_oldest(self._asked, CONSUMERS_MAX)
         if last is None or now - last[0] >= KEPT_S[last[1]]:

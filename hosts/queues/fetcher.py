@@ -77,7 +77,10 @@ class JobFetcher:
         capacity: Capacity | None,
     ) -> None:
         self._capacity = capacity
-        self._workers, self._queue, self._terms, self._on_idle = workers, queue, terms, on_idle
+        self._workers = workers
+        self._queue = queue
+        self._terms = terms
+        self._on_idle = on_idle
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[asyncio.Future[View | None], object] = {}
         """With a capacity, each value is the task that waits."""
@@ -206,7 +209,8 @@ class JobFetcher:
 
     async def _wait_turn(self) -> Turn | None:
         """Wait for this fetcher's turn. After `wake`, return its argument."""
-        source, terms = self._workers.source, self._terms
+        source = self._workers.source
+        terms = self._terms
         woken = self._woken = self._loop.create_future()
         if not self._waiting:
             return await woken
@@ -238,8 +242,10 @@ class JobFetcher:
 
     def _accept(self, jobs: list[View]) -> None:
         """Start offered jobs at once. Their confirmation follows."""
-        reservation, token = self._workers.isolation.enter(is_suspect=False), jobs[0]["token"]
-        self._terms, self._is_listed = self._terms._replace(revision=token), True
+        reservation = self._workers.isolation.enter(is_suspect=False)
+        token = jobs[0]["token"]
+        self._terms = self._terms._replace(revision=token)
+        self._is_listed = True
         # Any report causes a request, whose take confirms the whole offer.
         report: Report = jobs[0]["id"], token, "extend", None
         if self._confirming is not None:  # a transaction has finished the job of the last offer
@@ -268,9 +274,11 @@ class JobFetcher:
             if count == job_commands.JOBS_MAX or (count and size_bytes > job_commands.BYTES_MAX):
                 break
             count += 1
-        sent, confirmed = [self._unsent.popleft() for _ in range(count)], None
+        sent = [self._unsent.popleft() for _ in range(count)]
+        confirmed = None
         if not self._unsent:
-            confirmed, self._confirmed = self._confirmed, None
+            confirmed = self._confirmed
+            self._confirmed = None
         try:
             await self._workers.spawn(self._exchange(sent, job_commands.FIRST))
         except asyncio.CancelledError:  # the event loop is ending all its tasks
@@ -284,7 +292,8 @@ class JobFetcher:
 
     async def _exchange(self, sent: list[tuple[Report, IsolationSlot]], mode: int) -> None:
         # A worker's next job starts only after its last report, so that a crash cannot blame both.
-        workers, count = self._workers, 0 if sent and self._unsent else self._jobs_to_ask()
+        workers = self._workers
+        count = 0 if sent and self._unsent else self._jobs_to_ask()
         take = self._terms._replace(count=count, taker=workers.new_id(), mode=mode)
         if self._confirming is not None:
             self._confirming.cancel()
@@ -294,7 +303,8 @@ class JobFetcher:
         if (capacity := self._capacity) and count:
             capacity.requested += count
             capacity.blocked.pop(self.wake, None)
-        sent_at, reports = self._loop.time(), [report for report, _ in sent]
+        sent_at = self._loop.time()
+        reports = [report for report, _ in sent]
         on_full = partial(self._report_singly, reports, set())
         try:
             jobs = await workers.exchange(self._queue, reports, take, on_full=on_full)

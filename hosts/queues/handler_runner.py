@@ -141,7 +141,9 @@ class Worker:
     """Starts one task for each slot, a pair of a stage's number and the stage."""
 
     def __init__(self, ref: QueueRef, slots: Sequence[tuple[int, Stage]], limits: Limits) -> None:
-        self._ref, self._limits, self._workers = ref, limits, ref.jobs.workers
+        self._ref = ref
+        self._limits = limits
+        self._workers = ref.jobs.workers
         self._loop = asyncio.get_running_loop()
         self._failures = ref.transport.failures
         self._last_errors: dict[tuple[str, int], Cause] = {}
@@ -184,7 +186,9 @@ class Worker:
             attempt.end()
 
     async def _serve(self, number: int, stage: Stage) -> None:
-        me, workers, queue = asyncio.current_task(), self._workers, self._ref.name
+        me = asyncio.current_task()
+        workers = self._workers
+        queue = self._ref.name
         assert me is not None
         listed = self._limits.stage_names
         terms = workers.terms(number, self._limits.ttl_s)._replace(stage_names=listed)
@@ -200,7 +204,8 @@ class Worker:
                 taken = await workers.take(queue, terms, alone_s, capacity=capacity)
                 del self._idle[me]
                 assert taken is not None
-                job, place = _Job(self._ref, taken[0]), taken[1]
+                job = _Job(self._ref, taken[0])
+                place = taken[1]
                 try:
                     if len(data := taken[0]["data"]) == REFERENCE_BYTES and is_reference(data):
                         verdict, threads = await self._do_large(job, stage, taken[0])
@@ -228,7 +233,8 @@ class Worker:
 
     async def _log_last_attempt(self, job: Job[Any], reported: asyncio.Future[None] | None) -> None:
         """Log a dead letter, unless the job was finished or cancelled before its report."""
-        ref, is_dead = self._ref, True
+        ref = self._ref
+        is_dead = True
         try:
             if reported is not None:
                 await asyncio.wait([reported])
@@ -350,7 +356,9 @@ class Worker:
         return verdict, threads
 
     async def _call(self, attempt: _Attempt, value: Any) -> Any:
-        job, fn, timeout_s = attempt.job, attempt.stage.fn, self._limits.timeout_s
+        job = attempt.job
+        fn = attempt.stage.fn
+        timeout_s = self._limits.timeout_s
         request_id.set(f"{job.id}/{job.stage}" if job.stage else job.id)
         put_us = job._view.get("put_us")  # pyright: ignore[reportPrivateUsage]
         work = IdempotentAttempt(f"job\0{self._ref.name}\0{job.id}\0{put_us}", job.stage)

@@ -126,7 +126,8 @@ class Job[T](PublicApi, Awaitable[Any]):
                 f"job {self.id!r} has {describe_large(self._data)}, which was not loaded: use "
                 f"queue.get({self.id!r})"
             )
-        value, kind = codec.decode_marked(self._data), self._ref.type
+        value = codec.decode_marked(self._data)
+        kind = self._ref.type
         if kind is object or self.stage or self.status == "done":
             return value
         return typed.read(value, kind, f"job {self.id!r}")
@@ -150,7 +151,8 @@ class Job[T](PublicApi, Awaitable[Any]):
 
     def taken_with(self, token: int) -> Self:
         """Let this handle finish a job that another process took with `token`."""
-        self.token, self._taken = token, True
+        self.token = token
+        self._taken = True
         return self
 
     async def _settle(self, verb: Verb, payload: Any, change: WriteKeywords) -> None:
@@ -241,7 +243,8 @@ class Job[T](PublicApi, Awaitable[Any]):
             Unavailable: The cluster did not answer in time. `outcome` says whether the change may
                 have happened.
         """
-        ref, once = self._ref, self._ref.transport.once
+        ref = self._ref
+        once = self._ref.transport.once
         named = change["request_id"] = once.name(change.get("request_id"), change.get("retry"))
         with write_in_flight():
             await once.again(lambda s: ref.jobs.retry(s, ref.name, self.id, named or ""), **change)
@@ -256,7 +259,8 @@ class Job[T](PublicApi, Awaitable[Any]):
             Unavailable: The cluster did not answer in time. `outcome` says whether the change may
                 have happened.
         """
-        ref, once = self._ref, self._ref.transport.once
+        ref = self._ref
+        once = self._ref.transport.once
         with write_in_flight():
             await once.again(lambda s: ref.jobs.cancel(s, ref.name, self.id), **change)
 

@@ -235,10 +235,13 @@ class Jobs:
     async def _send_puts(
         self, left_s: float, queue: str, puts: list[Put], *, fills: bool = False
     ) -> dict[int, NotAdded]:
-        jobs, declared, last = [job for job, _ in puts], dict[str, Any](), None
+        jobs = [job for job, _ in puts]
+        declared = dict[str, Any]()
+        last = None
         for _, options in puts:
             if options and options is not last:
-                declared, last = declared | unset_options(options, declared), options
+                declared = declared | unset_options(options, declared)
+                last = options
         self._waits.withdraw_unreachable(queue)
         left_s = await self._await_time(left_s)
         refused, known = await self.writes.put(left_s, queue, jobs, declared or None, fills=fills)
@@ -265,7 +268,8 @@ class Jobs:
 
     def _taken(self, queue: str, ids: Sequence[str], taker: int) -> Iterator[tuple[JobRow, View]]:
         """Iterate over those of the jobs that are still running for `taker`."""
-        stored, rules = self._group.machine.jobs, None
+        stored = self._group.machine.jobs
+        rules = None
         for id_ in ids:
             entry = stored.get(queue, id_)
             if entry and (row := entry[0]).status == "running" and row.taker == taker:
@@ -275,7 +279,8 @@ class Jobs:
                     # Workers derive the idempotency key from this number. Unlike the position,
                     # it stays the same when a deploy moves the stage.
                     job["stage"] = len(row.accepted)
-                job["on"], job["tries"] = rules.on, rules.tries
+                job["on"] = rules.on
+                job["tries"] = rules.tries
                 yield row, job
 
     async def exchange(
@@ -296,7 +301,9 @@ class Jobs:
         _, ids = await self._send(left_s, queue, reports, take)
         if take is None or not ids:
             return []
-        jobs, missed, now_ms = list[View](), list[Report](), self._group.time.now_ms()
+        jobs = list[View]()
+        missed = list[Report]()
+        now_ms = self._group.time.now_ms()
         for row, job in self._taken(queue, ids, take.taker):
             has_expired = 0 < row.expires_ms <= now_ms and not row.accepted and not row.failures
             if has_expired or self._group.is_paused:  # a joining host learns of a pause late
@@ -332,7 +339,9 @@ class Jobs:
                 "cancelled, or not done within its ttl; nothing was changed"
             )
         if report[2] in ("fail", "give up") and (stored := self._find(queue, id_)):
-            row, why, group = stored[0], report[3], self._group
+            row = stored[0]
+            why = report[3]
+            group = self._group
             was_accepted = row.token == token and row.errors and why.startswith(row.errors[-1])
             if was_accepted and self._logged_takes.begins((id_, token), group.clock.monotonic()):
                 group.failures.job_failed(queue, id_, why, is_dead=row.status == "failed")
@@ -437,7 +446,8 @@ class Jobs:
 
         Raises `NotFound`, `Refused`.
         """
-        queue, id_ = checks.name(queue), checks.job_id(id_)
+        queue = checks.name(queue)
+        id_ = checks.job_id(id_)
         try:
             left_s = await self._await_time(left_s)
             status = await self.writes.retry(left_s, queue, id_, request_id, revision)
@@ -452,7 +462,8 @@ class Jobs:
 
     async def cancel(self, left_s: float, queue: str, id_: str, revision: int = 0) -> None:
         """Delete a job, unless it is done. Raises `Refused` if it has changed since `revision`."""
-        queue, id_ = checks.name(queue), checks.job_id(id_)
+        queue = checks.name(queue)
+        id_ = checks.job_id(id_)
         await self.writes.cancel(await self._await_time(left_s), queue, id_, revision)
 
     async def purge_start(self, left_s: float, queue: str) -> Cursor:
@@ -470,7 +481,8 @@ class Jobs:
             The number of jobs deleted, and the `after` of the next page or None.
         """
         checks.status(status)
-        queue, statuses = checks.name(queue), (status,) if status else STATUSES
+        queue = checks.name(queue)
+        statuses = (status,) if status else STATUSES
         left_s = await self._await_time(left_s)
         return await self.writes.purge(left_s, queue, statuses, after, delete=delete)
 
@@ -478,7 +490,9 @@ class Jobs:
         self, left_s: float, queue: str, status: str, after: str, limit: int
     ) -> tuple[list[View], str | None]:
         """Return a page of jobs in ID order, and the cursor of the next page."""
-        queue, jobs, budget = checks.name(queue), list[View](), PageBudget(limit, PAGE_BYTES)
+        queue = checks.name(queue)
+        jobs = list[View]()
+        budget = PageBudget(limit, PAGE_BYTES)
         checks.listing(status, limit)
         await self._group.read_point("linearizable", left_s)
         for ids in self._listed_ids(queue, status, after):

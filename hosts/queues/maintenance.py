@@ -68,7 +68,8 @@ class Maintenance(LeaderTask):
     async def _expire(self, takes: list[Running]) -> None:
         """End the takes, unless they are extended once this leader has shown that it can commit."""
         group = self._group
-        term, began = group.term, self._now()
+        term = group.term
+        began = self._now()
         # Even a cluster that seems fast needs this: the disks may have just become slow, and a
         # missing extension may be the only sign of it so far.
         await self._writes.expire(PROBE_TIMEOUT_S, [])
@@ -96,7 +97,8 @@ class TakeExpiry:
 
     def run_out(self) -> list[Running]:
         """Return the expired takes in the next page."""
-        now, over = self._group.clock.monotonic(), list[Running]()
+        now = self._group.clock.monotonic()
+        over = list[Running]()
         self._pass = self._pass or self._writes.takes()
         page = list(islice(self._pass, PAGE_ROWS))
         for take, row in page:
@@ -107,7 +109,9 @@ class TakeExpiry:
             if end <= now:
                 over.append(take)
         if len(page) < PAGE_ROWS:
-            self._pass, self._ends, self._ends_now = None, self._ends_now, {}
+            self._pass = None
+            self._ends = self._ends_now
+            self._ends_now = {}
         return over
 
     def _left_s(self, row: JobRow) -> float:

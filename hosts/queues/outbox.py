@@ -85,12 +85,15 @@ async def put_once(
     Returns:
         The jobs, or none if the caller must put them as usual.
     """
-    scope, asked_id = current_scope(), change.get("request_id")
-    work, stored = idempotent_attempt({"delivery": delivery}), list[Job[Any]]()
+    scope = current_scope()
+    asked_id = change.get("request_id")
+    work = idempotent_attempt({"delivery": delivery})
+    stored = list[Job[Any]]()
     if delivery == "exactly_once" and scope is not None and scope.records("put"):
         content = content_of(f"queue {ref.name!r}", [options.key, asked_id], *values.values())
         name = scope.name("put", content)
-        id_, children = await scope.put(name, content, change, put), scope.children
+        id_ = await scope.put(name, content, change, put)
+        children = scope.children
         is_earlier = children is not None and children.precedes_retry(name)
         retry_id = children.journal.run.retry_id if children and is_earlier else ""
         work = None
@@ -128,7 +131,8 @@ class RecordedJob[T](Job[T]):
         self._is_implicit = is_implicit
 
     def __await__(self) -> Generator[Any, None, Any]:
-        scope, work = current_scope(), idempotent_attempt()
+        scope = current_scope()
+        work = idempotent_attempt()
         if self._is_implicit and work is not None:
             what = f"result from {self._ref.name}"
             return work.once(self._ref.transport, what, self.id, self._result).__await__()
@@ -173,7 +177,8 @@ class JobOutbox(LeaderTask):
         self, turn: Turn, ref: QueueRef, values: Mapping[str, bytes], change: WriteKeywords
     ) -> dict[str, bytes]:
         """Return the values as a turn's commit carries them: uploaded, if they do not fit it."""
-        buffer, stored = activation_of(turn).state.begin(turn), dict[str, bytes]()
+        buffer = activation_of(turn).state.begin(turn)
+        stored = dict[str, bytes]()
         size_bytes = uploads = 0
         for suffix, data in values.items():
             if buffer.must_upload(len(data), size_bytes, uploads):
@@ -208,7 +213,9 @@ class JobOutbox(LeaderTask):
         encoded = encode_options(options)
         if jobs and self._room(ref.name) < len(jobs):
             raise checks.full(ref.name)
-        rows, commits, added = list[tuple[str, bytes]](), list[OutboxEntry](), list[Job[Any]]()
+        rows = list[tuple[str, bytes]]()
+        commits = list[OutboxEntry]()
+        added = list[Job[Any]]()
         for own_id, value, stored in jobs:
             position = self._id()
             view: View = {"id": own_id or position, "data": value, "key": options.key}
@@ -267,7 +274,8 @@ class JobOutbox(LeaderTask):
 
     async def _send_all(self) -> None:
         """Give the queues one command each in turn, until no queue can take more."""
-        start, has_sent = "", False
+        start = ""
+        has_sent = False
         while self._group.leads:
             if page := self._group.machine.kv_range(start=start, ns=OUTBOX, limit=1):
                 queue = page[0].key.partition("*")[0]
@@ -275,7 +283,8 @@ class JobOutbox(LeaderTask):
                 start = f"{queue}+"  # the character after the star
                 await asyncio.sleep(0)
             elif has_sent:
-                start, has_sent = "", False
+                start = ""
+                has_sent = False
             else:
                 return
 
@@ -286,7 +295,8 @@ class JobOutbox(LeaderTask):
         return len(jobs)
 
     def _first(self, queue: str, count: int) -> list[NewJob]:
-        jobs, size_bytes = list[NewJob](), 0
+        jobs = list[NewJob]()
+        size_bytes = 0
         rows = self._group.machine.kv_rows(outbox_key(queue, ""), OUTBOX, step=PAGE_ROWS)
         for job in map(read_job, heapq.nsmallest(count, rows, key=position_of)):
             size_bytes += size_of_job(job)
@@ -318,7 +328,8 @@ def uncommitted_jobs(queue: str) -> Mapping[str, Job[Any]]:
 
 async def release_jobs(queue: str, id_: str | None = None) -> None:
     """Enqueue the running turn's jobs if it has any, or this one, because it now looks for them."""
-    turn, jobs = current_turn.get(), uncommitted_jobs(queue)
+    turn = current_turn.get()
+    jobs = uncommitted_jobs(queue)
     if turn is None or not (jobs if id_ is None else id_ in jobs):
         return
     if commit := _TurnJob.release_all(turn, queue):
@@ -347,7 +358,8 @@ class _TurnJob[T](Job[T]):
         if not released:
             return None
         holder = activation_of(turn)
-        commit, keys = holder.sharing.release(turn), {job._outgoing.key for job in released}
+        commit = holder.sharing.release(turn)
+        keys = {job._outgoing.key for job in released}
         commit.buffer.rows += holder.state.begin(turn).take_back(keys)
         for job in released:
             job._release = commit

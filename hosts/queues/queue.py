@@ -149,7 +149,9 @@ class Queue(Generic[V]):
     ) -> None:
         self.name = checks.name(name)
         self._job_label = f"a job of queue {name!r}"
-        self._transport, self._jobs, self._retry = way, jobs, retry_of(retry)
+        self._transport = way
+        self._jobs = jobs
+        self._retry = retry_of(retry)
         self._stages = [
             stage if isinstance(stage, Stage) else Stage(stage) for stage in stages or ()
         ]
@@ -266,7 +268,9 @@ class Queue(Generic[V]):
         self, values: list[bytes], options: PutOptions, change: WriteKeywords
     ) -> Sequence[bytes]:
         """Upload the large values of a put, and wait for those of earlier puts."""
-        flow, timeout, retry = (JOBS_PUT, self.name), change.get("timeout"), change.get("retry")
+        flow = (JOBS_PUT, self.name)
+        timeout = change.get("timeout")
+        retry = change.get("retry")
         stored, change["timeout"] = await self._transport.large.store(
             flow, [options.key], values, VALUE_BYTES_MAX, timeout, retry
         )
@@ -357,7 +361,9 @@ class Queue(Generic[V]):
         ids = [f"{named}:{at}" for at in range(len(values))]
         checks.job_id(ids[-1] if ids else named)
         stored = list(zip(ids, await self._stored(values, options, change), strict=True))
-        unsent, added, known = chunks(stored, options), 0, dict[str, View]()
+        unsent = chunks(stored, options)
+        added = 0
+        known = dict[str, View]()
         outcome = OutcomeTracker()
 
         async def attempt(left_s: float) -> None:
@@ -403,7 +409,8 @@ class Queue(Generic[V]):
         """Add jobs to the commit of a turn. `values` has each under the suffix of its ID."""
         outbox: JobOutbox = activation_of(turn).host.services.job_outbox
         left_s = self._transport.seconds(change.get("timeout"))
-        named, jobs = change.get("request_id"), dict[str, Job[V]]()
+        named = change.get("request_id")
+        jobs = dict[str, Job[V]]()
         if named is not None and not outbox.takes_ids:
             raise UsageError(
                 f"queue {self.name!r}: a job that is committed with the turn takes no request ID "
@@ -477,7 +484,8 @@ class Queue(Generic[V]):
 
     async def _declare(self) -> None:
         if self._unsaid:
-            transport, what = self._transport, f"the declaration of queue {self.name!r}"
+            transport = self._transport
+            what = f"the declaration of queue {self.name!r}"
             await with_retries(
                 transport.error_log, what, lambda: self._declare_rules(transport.seconds(None))
             )
@@ -635,7 +643,8 @@ class Queue(Generic[V]):
         await self._purge("", self._transport.seconds(timeout), delete=True)
 
     async def _purge(self, status: str, left_s: float, *, delete: bool, start: Cursor = "") -> int:
-        total, after = 0, start
+        total = 0
+        after = start
         with write_in_flight():
             while after is not None:
                 with OutcomeTracker(may_be_applied=total > 0):
@@ -727,13 +736,15 @@ async def retry_failed_for_http(queue: Queue[V], revision: int, *, timeout: floa
             return False
         return True
 
-    total, after = 0, ""
+    total = 0
+    after = ""
     # The count ends the loop while jobs keep failing. With a revision, those are only skipped.
     left = sys.maxsize if revision else (await queue.describe(timeout=timeout))["failed"]
     with OutcomeTracker() as outcome:
         while left and after is not None:
             page = await queue.list(status="failed", after=after, limit=min(left, RETRIES_AT_ONCE))
-            left, after = left - len(page), page.after
+            left = left - len(page)
+            after = page.after
             ends = await asyncio.gather(*map(retry, page), return_exceptions=True)
             total += ends.count(True)
             outcome.may_be_applied = total > 0

@@ -170,7 +170,8 @@ class Waits:
 
     def withdraw_unreachable(self, queue: str) -> None:
         """Withdraw the takes of hosts that are down or have restarted. Call it before a put."""
-        about, own = self._group.versions.about, self._writes.host
+        about = self._group.versions.about
+        own = self._writes.host
         for id_, waiter in self._group.machine.jobs.waiters(queue, 0).items():
             if waiter.unfilled and waiter.host not in ("", own):
                 host, _, run_id = waiter.host.rpartition("/")

@@ -91,7 +91,8 @@ def size_of(report: Report) -> int:
 def chunks(jobs: Sequence[tuple[str, bytes]], options: PutOptions) -> list[list[tuple[str, bytes]]]:
     """Split new jobs, each an ID and a value, into lists that fit one command."""
     found: list[list[tuple[str, bytes]]] = []
-    size_bytes, extra_bytes = 0, 512 + len(codec.dumps(options.carried))
+    size_bytes = 0
+    extra_bytes = 512 + len(codec.dumps(options.carried))
     for job in jobs:
         size_bytes += len(job[1]) + extra_bytes
         if not found or len(found[-1]) == JOBS_MAX or size_bytes > BYTES_MAX:

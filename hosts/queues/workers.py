@@ -64,7 +64,8 @@ class Workers:
     def __init__(
         self, transport: GroupTransport, source: Source, suspects: CrashIsolation | None = None
     ) -> None:
-        self._transport, self.source = transport, source
+        self._transport = transport
+        self.source = source
         self.consumers = ConsumerRegistry(transport.clock.monotonic)
         self.isolation = Isolation(suspects or CrashIsolation())
         self._fetchers: dict[tuple[str, Take, Capacity | None], JobFetcher] = {}
@@ -122,9 +123,11 @@ class Workers:
     def terms(self, stage: int, ttl_s: float, confirm: int | None = None) -> Take:
         """Return the terms of a take for this process or, with `confirm`, for another one."""
         own = self.consumers.process = self.consumers.process or self.new_id()
-        ttl_ms, process = int(checks.seconds("ttl", ttl_s, 0.1) * 1000), 0
+        ttl_ms = int(checks.seconds("ttl", ttl_s, 0.1) * 1000)
+        process = 0
         if confirm is None:
-            confirm, process = job_commands.CONFIRM_SUSPECTS, own
+            confirm = job_commands.CONFIRM_SUSPECTS
+            process = own
         waiter = own ^ (ttl_ms << 2 | confirm) or 1
         return Take(stage, 1, ttl_ms, 0, process, waiter, confirm)
 
@@ -187,7 +190,8 @@ class Workers:
             if not self.is_open():
                 self.hand_back(queue, [job])
                 continue
-            place, admitted = isolation.enter(is_suspect=job["is_suspect"]), None
+            place = isolation.enter(is_suspect=job["is_suspect"])
+            admitted = None
             try:
                 admitted = await self._admit(queue, terms, job, place, alone_s)
             finally:
@@ -203,7 +207,8 @@ class Workers:
 
         The job is handed back while it has to wait. Returns None if it went elsewhere meanwhile.
         """
-        isolation, suspects = self.isolation, self.isolation.suspects
+        isolation = self.isolation
+        suspects = self.isolation.suspects
         is_alone = not job["is_suspect"] or isolation.is_alone(place)
         named = terms._replace(id=job["id"], confirm=job_commands.CONFIRM_NONE)
         if is_alone and suspects.try_enter(place, "job", job["deaths"]):
@@ -248,7 +253,8 @@ class Workers:
     async def take_by_hand(self, queue: str, ttl_s: float, *, wait: bool = True) -> View | None:
         """Take a job that the program ends itself. `drain` hands it back."""
         sigterm.protect(self)
-        terms, alone_s = self.terms(0, ttl_s), ttl_s * BY_HAND_ALONE_RATIO
+        terms = self.terms(0, ttl_s)
+        alone_s = ttl_s * BY_HAND_ALONE_RATIO
         while (taken := await self.take(queue, terms, alone_s, wait=wait)) is not None:
             job, place = taken
             if self.is_taking():
@@ -262,7 +268,8 @@ class Workers:
     ) -> View | None:
         """Take a job for a process that asks over HTTP."""
         confirm_mode = job_commands.CONFIRM_ALL if confirm else job_commands.CONFIRM_NONE
-        queue, terms = checks.name(queue), self.terms(0, ttl_s, confirm_mode)
+        queue = checks.name(queue)
+        terms = self.terms(0, ttl_s, confirm_mode)
         return await (self.fetcher(queue, terms).next() if wait else self.take_now(queue, terms))
 
     async def exchange(
