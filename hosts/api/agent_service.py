@@ -141,7 +141,9 @@ class AgentService:
         """`start` holds every option of `Start`."""
         kind, version, starting = await self._class_now(cls, until)
         known = self.classes.get(kind)
-        owner, meta, args = start["owner"], start["meta"], start["args"]
+        owner = start["owner"]
+        meta = start["meta"]
+        args = start["args"]
         if isinstance(owner, AgentHooks) and owner.kind == BUILT_IN:
             # A failing constructor also fails the start.
             starting = starting or (known is not None and known.cls.__init__ is not object.__init__)
@@ -160,20 +162,23 @@ class AgentService:
             await self.group.read_time_ms(self._left_s(until))
             place_until = self.group.time.now_ms() / 1000 + place_within
         spec = Spec(version, args, demand, start["partition"] or "", place_until)
-        data, meta_data = spec.encoded(), encode_meta(meta)
+        data = spec.encoded()
+        meta_data = encode_meta(meta)
         owners = await self.ownership.owners_of(owner, until)
         intent = [kind, args, meta] if request_id else None
         once = self.group.once
         request = once.name(request_id, retry)
 
         async def attempt(left_s: float) -> None:
-            until, tries = self._now() + left_s, 0
+            until = self._now() + left_s
+            tries = 0
             if request is not None:
                 await self.group.read_point("linearizable", left_s)
             while True:
                 tries += 1
                 thing = f"agent\0{name}\0start\0{tries}"
-                host, lease = "", 0
+                host = ""
+                lease = 0
                 if request is None or not once.is_done(thing, request):
                     host, lease = await self._place(name, spec, on_conflict, until)
                 left_s = until - self._now()
@@ -333,7 +338,8 @@ class AgentService:
         if request is not None:
             thing = f"agents\0{text}\0stop"
             newest = await self.group.once.first(thing, request, newest, until - self._now())
-        after, stopped = "", 0
+        after = ""
+        stopped = 0
         while page := self.list(text, "", AgentFilter(), after, STOP_PAGE_AGENTS):
             left_s = self._left_s(until)
             old = [one.name for one in page if request is None or one.life <= newest]
@@ -382,7 +388,8 @@ class AgentService:
         return None if record is None else self._directory.location(record)
 
     async def whereis(self, timeout: float | None, name: str) -> Location:
-        until, known = self._until(timeout), self.look(name)
+        until = self._until(timeout)
+        known = self.look(name)
         try:
             _, shown = await self._found(name, until)
         except AgentNotFound:

@@ -270,7 +270,9 @@ class Agents(PublicApi):
             _one_of("partition", partition, PARTITIONS)
         what: Any = cls
         if isinstance(cls, Blueprint):
-            what, args, timeout = BUILT_IN, cls.as_args(self._classes, args), timeout or START_S
+            what = BUILT_IN
+            args = cls.as_args(self._classes, args)
+            timeout = timeout or START_S
         try:
             args = dict(args or {})
         except TypeError, ValueError:

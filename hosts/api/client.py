@@ -139,7 +139,8 @@ class Client(ABC):
         Raises:
             UsageError: An argument is invalid.
         """
-        claims, slots = self._claims, slots_of_lock(shared)
+        claims = self._claims
+        slots = slots_of_lock(shared)
         seconds = WAIT_S if timeout is None else claims.group.seconds(timeout)
         return Lock(claims, name, ttl=ttl, timeout=seconds, wait=wait, slots=slots, holder=holder)
 
@@ -169,7 +170,8 @@ class Client(ABC):
         Raises:
             UsageError: An argument is invalid.
         """
-        claims, slots = self._claims, check_slots(slots)
+        claims = self._claims
+        slots = check_slots(slots)
         seconds = WAIT_S if timeout is None else claims.group.seconds(timeout)
         return Lock(claims, name, ttl=ttl, timeout=seconds, wait=wait, slots=slots, holder=holder)
 

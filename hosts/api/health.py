@@ -86,7 +86,8 @@ class Findings:
 
         Both ends must agree if both answered.
         """
-        sent, got = self.link(source, target), self.link(target, source)
+        sent = self.link(source, target)
+        got = self.link(target, source)
         if not sent:
             return is_heard(got) if got else None
         return sent["connected"] and got.get("inbound", True)
@@ -199,7 +200,9 @@ def health_of(verdict: Mapping[str, Any]) -> Health:
     problems: list[Problem] = []
     for row in verdict["problems"]:
         problem = Problem(row["text"], row["remedy"])
-        problem.kind, problem.level, problem.hosts = row["kind"], row["level"], tuple(row["hosts"])
+        problem.kind = row["kind"]
+        problem.level = row["level"]
+        problem.hosts = tuple(row["hosts"])
         problems.append(problem)
     return Health(verdict["ok"], verdict["text"], problems)
 
@@ -358,7 +361,8 @@ def _recent_losses(found: Findings) -> Iterator[str]:
 
 def of_the_asked(found: Findings) -> Iterator[DetectedProblem]:
     """Yield the problems that keep the asked host from reporting on the others."""
-    host, own = found.host, found.own
+    host = found.host
+    own = found.own
     if not own["in_service"]:
         remedy = (
             "Fix the cause and restart the host. Ask another host about the rest of the cluster."
@@ -388,7 +392,8 @@ def _able(found: Findings) -> list[str]:
 
 
 def _of_the_group(found: Findings) -> Iterator[DetectedProblem]:
-    voters, able = found.voters, _able(found)
+    voters = found.voters
+    able = _able(found)
     needed = len(voters) // 2 + 1
     effect = "strong reads and writes, locks and agent starts fail"
     reports = (found.own, *found.reports.values())
@@ -402,9 +407,11 @@ def _of_the_group(found: Findings) -> Iterator[DetectedProblem]:
     ]
     present = set(voters) - set(found.absent)
     if len(present) - len(full) < needed <= len(present):
-        result, remedy = "writes that add data are refused", "Delete data, or enlarge the disks."
+        result = "writes that add data are refused"
+        remedy = "Delete data, or enlarge the disks."
         if len(able) < needed:
-            result, remedy = effect, "Free some space, or check whether the disks hang."
+            result = effect
+            remedy = "Free some space, or check whether the disks hang."
         what = f"there is no disk space on {_names(full)}, so {result}"
         remedy += " Writes then resume automatically. `quorate disk usage` shows the data."
         contents = found.reports[full[0]].get("disk_contents", "")
@@ -484,7 +491,8 @@ def _of_links(found: Findings) -> Iterator[DetectedProblem]:
 
 
 def _of_host(found: Findings, host: str, report: Report) -> Iterator[DetectedProblem]:
-    disk, contents = report["disk"], report.get("disk_contents", "")
+    disk = report["disk"]
+    contents = report.get("disk_contents", "")
     if phase := report.get("leaving"):
         remedy = "It is stopping or being removed. Stop no other host until that is over."
         yield DetectedProblem(
@@ -653,7 +661,8 @@ def _of_queues(unserved: Sequence[dict[str, Any]]) -> Iterator[DetectedProblem]:
 
 
 def _of_agents(found: Findings) -> Iterator[DetectedProblem]:
-    agents, without_class = found.agents or {}, (found.stalled or {}).get("without_class", 0)
+    agents = found.agents or {}
+    without_class = (found.stalled or {}).get("without_class", 0)
     if found.are_all_drained:
         what = "no agent can be placed, because every host is drained"
         yield DetectedProblem(

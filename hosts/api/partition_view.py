@@ -129,7 +129,8 @@ class PartitionView:
     def _note_state(self, wall: float) -> None:
         state = self._state()
         if state != self._last_state:
-            self._last_state, self._since = state, wall
+            self._last_state = state
+            self._since = wall
 
     def _state(self) -> State:
         if not self._away:

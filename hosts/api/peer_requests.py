@@ -166,13 +166,15 @@ class AgentRpc(TaskOwner):
 
         async def read_state(agent: Any) -> None:
             names: list[str] = await agent.state.keys(limit=limit + 1)
-            budget, values = PageBudget(limit), dict[str, Any]()
+            budget = PageBudget(limit)
+            values = dict[str, Any]()
             for key in names[:limit]:
                 value = await _value_of(agent.state, key)
                 if not budget.take((key, value)):
                     break
                 values[key] = value
-            found["keys"], found["more"] = values, len(names) > len(values)
+            found["keys"] = values
+            found["more"] = len(names) > len(values)
             found["statistics"] = activation.state.statistics()
 
         activation.post(read_state, label="inspect", done=partial(resolve, ended))
@@ -191,7 +193,8 @@ class AgentRpc(TaskOwner):
             await self._ask(record.host, GONE, [record.name, record.life], until)
 
     def _on_gone(self, peer: str, args: list[Any], reply: Reply) -> None:
-        name, life = str(args[0]), int(args[1])
+        name = str(args[0])
+        life = int(args[1])
         until = self._now() + GONE_TIMEOUT_S
 
         async def work() -> bool:

@@ -93,7 +93,8 @@ class _Route:
         return made
 
     async def _call(self, method: str, /, *args: Any, **kwargs: Any) -> Any:
-        members, named = self._members, self._options.get("request_id")
+        members = self._members
+        named = self._options.get("request_id")
         key = named if self._key is None else self._key
         await members.names()
         for name in members.in_order(key, strict=named is not None):
@@ -108,7 +109,8 @@ class _Route:
         return await self._ask(name, method, args, kwargs)
 
     async def _ask(self, name: str, method: str, args: Any, kwargs: Any) -> Any:
-        proxy, load = self._members.proxy(name).options(**self._options), self._members.load
+        proxy = self._members.proxy(name).options(**self._options)
+        load = self._members.load
         load[name] += 1
         try:
             return await getattr(proxy, method)(*args, **kwargs)
@@ -167,7 +169,8 @@ class Pool[A: Agent](Blueprint, Agent):
         }
 
     def handle(self, proxy_of: ProxyOf, keeper: Any) -> Self:
-        pool, cls = copy.copy(self), self._member.what
+        pool = copy.copy(self)
+        cls = self._member.what
         key = proxy_of, keeper.name, cls, self._size
         pool._name, pool._found = key[1], _MEMBERS.setdefault(key, _Members(proxy_of, keeper, cls))
         pool._found.keeper = keeper
@@ -227,8 +230,10 @@ class Pool[A: Agent](Blueprint, Agent):
             AgentError: The method raised an exception.
             Unavailable: A member did not answer in time.
         """
-        call, size = getattr(self.any, method.__name__), len(await self._members.names())
-        free, calls = asyncio.Semaphore(size), deque[asyncio.Future[R]]()
+        call = getattr(self.any, method.__name__)
+        size = len(await self._members.names())
+        free = asyncio.Semaphore(size)
+        calls = deque[asyncio.Future[R]]()
 
         async def one(value: V) -> R:
             async with free:

@@ -114,7 +114,9 @@ class _Member:
     """A membership under one lease. After a loss, `Workers.run` starts another."""
 
     def __init__(self, plan: _Plan, claims: Claims, workers: Workers) -> None:
-        self._plan, self._claims, self._workers = plan, claims, workers
+        self._plan = plan
+        self._claims = claims
+        self._workers = workers
         self._group = claims.group
         self._loop = asyncio.get_running_loop()
         self._context = copy_context()
@@ -198,12 +200,14 @@ class _Member:
 
         Returns the revision, and whether this member still has fewer than its quota.
         """
-        plan, group = self._plan, self._group
+        plan = self._plan
+        group = self._group
         self._changed.clear()
         # A new owner each time, so that a late write of an earlier grant does not pass its fence.
         chance = group.rng.randbytes(locks.CHANCE_BYTES)
         owner = locks.owner_of(chance, 1, group.clock.wall(), self._claims.name)
-        released, stays = sorted(self._ended), not self._leaving.is_set()
+        released = sorted(self._ended)
+        stays = not self._leaving.is_set()
         command = commands.shards_exchange(plan.name, plan.count, lease.id, owner, released, stays)
         _, _, answer = await group.propose(command, 256 + 16 * len(released), None)
         if answer == results.NOT_HOLDER:  # see `downgrade`
@@ -231,7 +235,8 @@ class _Member:
 
     async def _wait_for_change(self, revision: int, is_short: bool) -> None:
         """Wait until a function has ended, or the cluster may have something for this member."""
-        members, lease = members_key(self._plan.name), self._lease and self._lease.id
+        members = members_key(self._plan.name)
+        lease = self._lease and self._lease.id
 
         async def watch() -> None:
             changes = self._group.watch("election", members, None, revision + 1)
@@ -261,7 +266,8 @@ class _Member:
             self._ended.add((number, token))
             self._changed.set()
             return
-        plan, group = self._plan, self._group
+        plan = self._plan
+        group = self._group
         claim = encode_claim("election", f"{members_key(plan.name)}{number}", lease.id, owner)
         what = plan.what if plan.is_singleton else f"shard {number} of {plan.name!r}"
         shard = _Shard(number, token, Grant(claim, what, group, lease, group.clock.monotonic))
@@ -290,8 +296,13 @@ class _Member:
 
     async def _restart(self, shard: _Shard) -> None:
         """Call the function until it returns, with the backoff of the retry policy."""
-        plan, group, grant = self._plan, self._group, shard.grant
-        now, retry, failures, healthy_at = group.clock.monotonic, plan.retry, 0, 0.0
+        plan = self._plan
+        group = self._group
+        grant = shard.grant
+        now = group.clock.monotonic
+        retry = plan.retry
+        failures = 0
+        healthy_at = 0.0
 
         def is_failing() -> bool:
             return now() < healthy_at and not grant.why_lost
@@ -315,7 +326,8 @@ class _Member:
 
     async def _call(self, shard: _Shard) -> BaseException | None:
         """Return the function's error."""
-        plan, given = self._plan, {"token": shard.token, "stop": shard.stop}
+        plan = self._plan
+        given = {"token": shard.token, "stop": shard.stop}
         function = partial(plan.function, **{name: given[name] for name in plan.parameters})
         try:
             await call_to_end(function, *(() if plan.is_singleton else (shard.number,)))

@@ -239,7 +239,8 @@ class Keeper(Agent):
 
     async def _after_failure(self, name: str, error: QuorateError, last: _Restart) -> _Restart:
         """Apply the retry policy to a failed start. Raises `_GiveUp`."""
-        why, record = str(error), self._mine(name)
+        why = str(error)
+        record = self._mine(name)
         kind, wait_s = failed_starts.failure_of(error)
         if "size" in self.args or self._was_not_run(name, error):  # a pool has no budget
             wait_s = wait_s or failed_starts.NOT_RUN_WAIT_S
@@ -253,7 +254,8 @@ class Keeper(Agent):
         if isinstance(error, UsageError) or kind == "permanent":
             raise _GiveUp(f"gave up at a permanent error: {why:.300}")
         most = self.args["budget"][0]
-        failures, losses = last.failures + (not is_lost), last.losses + is_lost
+        failures = last.failures + (not is_lost)
+        losses = last.losses + is_lost
         await self._spend(why)
         # Slow attempts or a long backoff may never fill the window.
         if max(failures, losses) >= min(most, self.args.get("retry", [most])[0]):
@@ -265,7 +267,8 @@ class Keeper(Agent):
         """Count a restart, and return the number of restarts in the window. Raises `_GiveUp`."""
         if "size" in self.args:
             return 0
-        now, (most, window_s) = self._group.time.now_ms() / 1000, self.args["budget"]
+        now = self._group.time.now_ms() / 1000
+        most, window_s = self.args["budget"]
         times = [at for at in await self.state.get("restarts", default=[]) if at > now - window_s]
         if len(times) >= most:
             raise _GiveUp(f"gave up after {most} restarts in {window_s:g} s: {why:.300}")
@@ -286,7 +289,8 @@ class Keeper(Agent):
                 await self.agents.stop(name, "restarted by its supervisor", timeout=START_S)
 
         async def start(name: str) -> None:
-            kind, options = missing[name][0], dict[str, Any](missing[name][1])
+            kind = missing[name][0]
+            options = dict[str, Any](missing[name][1])
             if "size" in self.args:
                 options["hints"] = {"spread": self.name, **(options.get("hints") or {})}
             # a plan is untrusted: never import its classes
