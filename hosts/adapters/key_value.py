@@ -92,8 +92,10 @@ class QuorateStore(
         timeout: float = TIMEOUT_S,
     ) -> None:
         self._connect = None
-        self._is_closed, self._reconnecting = False, asyncio.Lock()
-        self._namespace, self._timeout = namespace, timeout
+        self._is_closed = False
+        self._reconnecting = asyncio.Lock()
+        self._namespace = namespace
+        self._timeout = timeout
         if isinstance(cluster, str):
             self._connect = lambda: quorate.connect(cluster, token=token, ca=ca, timeout=timeout)
         elif token is not None or ca is not None:
@@ -122,7 +124,8 @@ class QuorateStore(
         if self._connect is not None:
             client = await self._exit_stack.enter_async_context(self._connect())
             self._exit_stack.callback(self._on_closed)
-            self._rows, self._is_closed = Rows(client, self._namespace, self._timeout), False
+            self._rows = Rows(client, self._namespace, self._timeout)
+            self._is_closed = False
 
     async def _get_managed_entry(self, *, collection: str, key: str) -> ManagedEntry | None:
         record = await self._rows.record(_row(collection, key))
@@ -132,7 +135,8 @@ class QuorateStore(
         self, *, collection: str, keys: Sequence[str]
     ) -> list[ManagedEntry | None]:
         rows = [_row(collection, key) for key in keys]
-        found, load = await self._rows.values(rows), self._serialization_adapter.load_json
+        found = await self._rows.values(rows)
+        load = self._serialization_adapter.load_json
         return [load(found[row]) if row in found else None for row in rows]
 
     async def _put_managed_entry(

@@ -57,7 +57,8 @@ def transactions[T](
     for row in rows:
         if group and (len(group) == rows_max or total + size_bytes(row) > bytes_max):
             yield group
-            group, total = [], 0
+            group = []
+            total = 0
         group.append(row)
         total += size_bytes(row)
     if group:

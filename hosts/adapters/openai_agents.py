@@ -202,7 +202,8 @@ class QuorateSession:
             if key not in found:
                 above = self._batch_key(head, number + 1)
                 page = await self._rows.page(self._prefix, above, step, reverse=True)
-                found, is_one_page = {record.key: record.value for record in page}, False
+                found = {record.key: record.value for record in page}
+                is_one_page = False
             if key not in found:
                 await self._check_no_removal(head)
                 raise self._damaged(key)
@@ -245,7 +246,8 @@ class QuorateSession:
 
     async def _commit(self, revision: int, head: _Head, write: Any) -> None:
         """Apply `write` and store `head`, if the stored head still has `revision`."""
-        conditions, writes = [quorate.revision(self._head_key) == revision], [write]
+        conditions = [quorate.revision(self._head_key) == revision]
+        writes = [write]
         renewed = self._renewed_key(head)
         if not head.batches:
             writes += [quorate.delete(self._head_key), quorate.delete(renewed)]

@@ -133,12 +133,14 @@ class Backend(BackendBase):
         **_: Any,
     ) -> Any:
         meta = self.result_meta(result, state, traceback, request) | {"task_id": str(task_id)}
-        key, seconds = self.get_key_for_task(task_id), self.expires
+        key = self.get_key_for_task(task_id)
+        seconds = self.expires
         if state == states.FAILURE and self.app.conf.result_failure_expires is not None:
             seconds = self.prepare_expires(self.app.conf.result_failure_expires)
         elif getattr(request, "chord", None):
             seconds = self.chord_result_expires  # as in Celery's own backends
-        write, unchanged = put(key, self.encode(meta), ttl=_ttl(seconds)), ~exists(key)
+        write = put(key, self.encode(meta), ttl=_ttl(seconds))
+        unchanged = ~exists(key)
         job = getattr(request, "finished_job", None) if state == states.SUCCESS else None
         call = self._call if request is None else self._insist
         while True:  # each round means that another write of this result came first
@@ -176,10 +178,12 @@ class Backend(BackendBase):
     ) -> Any:
         self.warn_if_eager()
         key = self.get_key_for_task(result.id)
-        (link, watch, stale_at), payload = self._last_sent.pop(key, (None, None, 0.0)), None
+        link, watch, stale_at = self._last_sent.pop(key, (None, None, 0.0))
+        payload = None
         # A forked child inherits the watch, but cannot use it.
         if link and link.is_ours and time.monotonic() < stale_at and not options.get("on_message"):
-            timeout, began = options.get("timeout"), time.monotonic()
+            timeout = options.get("timeout")
+            began = time.monotonic()
             wait_s = INTERVAL_S if timeout is None else min(INTERVAL_S, timeout)
             payload = dict(_Changes(link, {key: None}, watch).next(wait_s)).get(key)
             options["timeout"] = timeout and timeout - (time.monotonic() - began)
@@ -279,7 +283,8 @@ class Backend(BackendBase):
             A transaction that succeeded if the task is new. Its last results are the records
             `ended`, `added`, `size` and `renewed`.
         """
-        key, ttl = f"{chord}{counter}/{task_id}", self._chord_ttl
+        key = f"{chord}{counter}/{task_id}"
+        ttl = self._chord_ttl
         reads = [get(chord + name) for name in ("ended", "added", "size", "renewed")]
         write = Then(put(key, value, ttl=ttl), put(chord + counter, task_id, ttl=ttl), *reads)
         return self._insist(lambda kv: kv.txn(If(~exists(key)), write, Else(*reads)))
@@ -292,26 +297,30 @@ class Backend(BackendBase):
 
     async def _renew(self, group_id: str, chord: str, _: quorate.KV) -> None:
         """Restart the TTL of a chord's keys, unless another task does so or the chord ends."""
-        rows, is_open = self._link.rows, exists(f"{chord}ended")
+        rows = self._link.rows
+        is_open = exists(f"{chord}ended")
         claim_s = min(RENEWAL_S, (self.chord_expires or 0) / 4)
         claim = put(f"{chord}renewed", True, ttl=_ttl(claim_s))
         if not (await rows.txn(If(is_open, ~exists(claim.key)), Then(claim))).succeeded:
             return
         skipped = [chord + name for name in ("ended", "added", "renewed")]
-        values, after = await rows.values([self.get_key_for_group(group_id)]), ""
+        values = await rows.values([self.get_key_for_group(group_id)])
+        after = ""
         while after is not None:
             page = await rows.page(chord, after, TXN_WRITES_MAX)
             values |= {row.key: row.value for row in page if row.key not in skipped}
             for items in transactions(values.items(), lambda item: len(ascii(item))):
                 writes = [put(key, value, ttl=self._chord_ttl) for key, value in items]
                 await rows.txn(If(*(exists(write.key) for write in writes)), Then(*writes))
-            values, after = {}, page.after
+            values = {}
+            after = page.after
         await rows.txn(If(is_open), Then(self._renewed_mark(chord)))
 
     def on_chord_part_return(self, request: Any, state: str, result: Any, **_: Any) -> None:
         if not request.group or not request.id:
             return
-        chord, member = self.get_key_for_chord(request.group, "/"), request.id
+        chord = self.get_key_for_chord(request.group, "/")
+        member = request.id
         part = [request.group_index, self.encode([state, self.encode_result(result, state)])]
         txn = self._count(chord, "ended", member, part)
         first = part if txn.succeeded else self._insist(lambda kv: kv.get(f"{chord}ended/{member}"))
@@ -350,7 +359,8 @@ class Backend(BackendBase):
         async def read(kv: quorate.KV) -> list[quorate.Record]:
             return [row async for row in kv.range(f"{chord}ended/")]
 
-        rows, values = self._insist(read), {}
+        rows = self._insist(read)
+        values = {}
         if len(rows) != count:
             raise exceptions.ChordError(f"Results of the header {group_id} have expired")
         rows.sort(key=lambda row: row.created_revision)
@@ -380,7 +390,9 @@ class _Changes:
     def __init__(
         self, link: Link, keys: dict[str, Any], watch: quorate.Watch | None = None
     ) -> None:
-        self._link, self._keys, self._watch = link, keys, watch
+        self._link = link
+        self._keys = keys
+        self._watch = watch
 
     def next(self, wait_s: float) -> list[tuple[str, Any]]:
         """Return the next keys with their values, or nothing after `wait_s`."""
@@ -401,7 +413,8 @@ class _Changes:
         return []
 
     async def _begin(self) -> list[tuple[str, Any]]:
-        kv, keys = self._link.kv, list(self._keys)
+        kv = self._link.kv
+        keys = list(self._keys)
         # This reads the first key without the longer keys that start with it, and gives a cursor.
         page = await kv.range(keys[0], after=f"{keys[0]}\x01", limit=1, reverse=True)
         others = await self._link.rows.values(keys[1:]) if keys[1:] else {}

@@ -141,7 +141,8 @@ class Link:
     def __init__(self, address: Address, client: Client) -> None:
         self.client: quorate.Client
         self._bridge, self.client = unwrap(client)
-        self.address, self.kv = address, self.client.kv.namespace(address.namespace)
+        self.address = address
+        self.kv = self.client.kv.namespace(address.namespace)
         self.rows = Rows(self.client, address.namespace, address.timeout)
         self.on_exit: set[Callable[[], object]] = set()
         """Called on the loop before the client stops."""

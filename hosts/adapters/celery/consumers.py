@@ -127,7 +127,10 @@ class JobConsumer:
         cap: broker_api.Capacity,
     ) -> None:
         self._capacity = cap
-        self._link, self._queue, self._inbox, self._tag = link, queue, inbox, tag
+        self._link = link
+        self._queue = queue
+        self._inbox = inbox
+        self._tag = tag
         self._workers: dict[asyncio.Task[None], int] = {}
         """The `work` calls that take jobs, with their concurrency."""
         self._held: set[asyncio.Future[Verdict]] = set()

@@ -42,7 +42,8 @@ def _on_worker_init(sender: Any, **_: Any) -> None:
 
 def _on_task_received(sender: Any, request: Any, **_: Any) -> None:
     """Decide in the worker's main process whether a task finishes its own job, and when."""
-    task, channel = request.task, request.message.channel
+    task = request.task
+    channel = request.message.channel
     if not isinstance(channel, Channel):
         return
     # A chord's part is counted after its result is stored, and these handlers can raise `Reject`.

@@ -106,7 +106,8 @@ class Channel(virtual.Channel):
         super().__init__(connection, **options)
         self._address = connection.address
         self._opened_on = self._link
-        self._prefetch, self._capacity = 0, broker_api.Capacity(PREFETCH_JOBS_MAX)
+        self._prefetch = 0
+        self._capacity = broker_api.Capacity(PREFETCH_JOBS_MAX)
         self._jobs: dict[str, JobConsumer] = {}
         self._subscribed: dict[str, Subscription] = {}
         self._unacknowledged: dict[str, asyncio.Future[Verdict]] = {}
@@ -151,7 +152,8 @@ class Channel(virtual.Channel):
         """Refuse the queue `b.c` of namespace `a` if namespace `a.b` has `c`, and the reverse."""
         name = f"{self._address.namespace}.{queue}"
         for dot in re.finditer(r"\.", name):
-            namespace, other = name[: dot.start()], name[dot.end() :]
+            namespace = name[: dot.start()]
+            other = name[dot.end() :]
             try:
                 is_shared = other != queue and self._bindings(namespace, other)
             except quorate.UsageError:  # no namespace can have this name
@@ -228,13 +230,16 @@ class Channel(virtual.Channel):
     # --- publishing -------------------------------------------------------------------------------
 
     def basic_publish(self, message: Any, exchange: str, routing_key: str, **_: Any) -> None:
-        link, headers, original = self._link, message["headers"], message["properties"]
+        link = self._link
+        headers = message["headers"]
+        original = message["properties"]
         kind = self.state.exchanges.get(exchange, {}).get("type")
         is_event = kind == "topic" and original.get("delivery_mode") == 1 and "task" not in headers
         if ID_PROPERTY not in original:  # kombu's own retries pass the same properties again
             ids = job_ids.get() if "task" in headers else None
             original[ID_PROPERTY] = next(ids) if ids else _new_id()
-        id_, routing_key = original[ID_PROPERTY], routing_key or ""
+        id_ = original[ID_PROPERTY]
+        routing_key = routing_key or ""
         properties = {name: one for name, one in original.items() if name != ID_PROPERTY}
         properties["delivery_info"] = {"exchange": exchange, "routing_key": routing_key}
         value = [json.dumps({**message, "properties": properties, "body": None}), message["body"]]
@@ -299,7 +304,9 @@ class Channel(virtual.Channel):
     def basic_consume(
         self, queue: str, no_ack: bool, callback: Callable[[Any], Any], consumer_tag: str, **_: Any
     ) -> None:
-        link, inbox, state = self._link, self.connection.inbox, self.state
+        link = self._link
+        inbox = self.connection.inbox
+        state = self.state
 
         def on_delivery(delivery: Delivery) -> None:
             if (message := self._message(delivery, no_ack)) is not None:
@@ -323,7 +330,8 @@ class Channel(virtual.Channel):
 
     def _message(self, delivery: Delivery, no_ack: bool) -> Any:
         """Return a delivery as a kombu message, or None if it is not one."""
-        tag, job = str(next(_delivery_tags)), delivery.job
+        tag = str(next(_delivery_tags))
+        job = delivery.job
         if delivery.verdict is not None:
             self._unacknowledged[tag] = delivery.verdict
         try:
@@ -369,7 +377,8 @@ class Channel(virtual.Channel):
         return len(self._unacknowledged) <= self._batch_size and self._is_inbox_empty()
 
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Any:
-        link, jobs = self._link, self._link.queue(queue)
+        link = self._link
+        jobs = self._link.queue(queue)
         ttl_s = self._address.ttl
 
         async def hold(job: quorate.Job[Any], verdict: asyncio.Future[Verdict]) -> None:
@@ -418,7 +427,8 @@ class Channel(virtual.Channel):
             self._opened_on.soon(consumer.cancel)
 
     def close(self) -> None:
-        link, consumers = self._opened_on, list(self._jobs.values())
+        link = self._opened_on
+        consumers = list(self._jobs.values())
 
         async def hand_back() -> None:
             link.flush()
@@ -453,7 +463,8 @@ class Transport(virtual.Transport):
         super().__init__(client, **options)
         self.address = broker_address(client)
         # `inspect stats` and the logs show a connection's host name, but not its password.
-        client.hostname, client.password = with_token(client.hostname, None), self.address.token
+        client.hostname = with_token(client.hostname, None)
+        client.password = self.address.token
         self.subscriptions: dict[str, Subscription] = {}
         self.receivers: dict[str, Callable[[Delivery], None]] = {}
         """By consumer tag."""
@@ -482,7 +493,8 @@ class Transport(virtual.Transport):
 
     def _deliver_one(self) -> bool:
         while (delivery := self.inbox.get()) is not None:
-            receiver, verdict = self.receivers.get(delivery.consumer_tag), delivery.verdict
+            receiver = self.receivers.get(delivery.consumer_tag)
+            verdict = delivery.verdict
             if verdict is not None and verdict.done():
                 continue  # the job was lost or handed back while it waited here
             if receiver is not None:

@@ -189,7 +189,8 @@ class Checkpoints:
         self.keys = keys
         self.ttl = ttl
         # The progress of the gradual sweep, which LangGraph's copies of a saver have to share.
-        self.written, self.swept_to = count(), ""
+        self.written = count()
+        self.swept_to = ""
         self._parents: dict[str, CheckpointRecord] = {}
         self._lock = threading.Lock()
         self._pending = PendingWrites(keys)
@@ -224,8 +225,11 @@ class Checkpoints:
         serialize: Callable[[Any], Serialized],
     ) -> None:
         """Write a checkpoint atomically, and add its channel values to `stored`."""
-        thread, ns, parent_id = stored["thread"], stored["ns"], stored["parent"]
-        home, prefix = thread_prefix(thread), group_prefix(thread, ns, checkpoint["id"])
+        thread = stored["thread"]
+        ns = stored["ns"]
+        parent_id = stored["parent"]
+        home = thread_prefix(thread)
+        prefix = group_prefix(thread, ns, checkpoint["id"])
         owner = digest(prefix.encode())[: CHUNK_NAME_BYTES - DIGEST_BYTES]
         for _ in range(ATTEMPTS_MAX):
             conditions: list[Any] = []
@@ -235,7 +239,8 @@ class Checkpoints:
                 conditions.append(exists(group_prefix(thread, ns, parent_id) + RECORD))
             chunks: dict[str, bytes] = {}
             for channel, value in checkpoint["channel_values"].items():
-                old, version = inherited.get(channel), checkpoint["channel_versions"].get(channel)
+                old = inherited.get(channel)
+                version = checkpoint["channel_versions"].get(channel)
                 if old and version is not None and old[0] == version and channel not in changed:
                     stored["values"][channel] = old
                     continue
@@ -292,12 +297,14 @@ class Checkpoints:
                 yield group
             if page.after is None:
                 return
-            below, limit = groups[-1].prefix, PAGE_RECORDS
+            below = groups[-1].prefix
+            limit = PAGE_RECORDS
             yield await self.group(below)  # the page may have ended within this group
 
     async def is_trimmed(self, thread: str, ns: str, checkpoint_id: str) -> bool:
         """Return whether a namespace has lost its newest checkpoint up to this ID."""
-        prefix, after = ns_prefix(thread, ns), group_prefix(thread, ns, checkpoint_id) + RECORD * 2
+        prefix = ns_prefix(thread, ns)
+        after = group_prefix(thread, ns, checkpoint_id) + RECORD * 2
         async for group in self.newest_first(prefix, after):
             if group.stored or group.starts_gap:
                 return not group.visible
@@ -338,7 +345,8 @@ class Checkpoints:
 
     async def copy(self, source: str, target: str) -> None:
         """Copy a thread: its chunks first, then its checkpoints from the oldest to the newest."""
-        old, new = thread_prefix(source), thread_prefix(target)
+        old = thread_prefix(source)
+        new = thread_prefix(target)
         for _ in range(ATTEMPTS_MAX):
             groups = await read_groups(self.keys, old + "c/")
             names = chunks_of(groups)

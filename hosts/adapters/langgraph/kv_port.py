@@ -108,7 +108,8 @@ class KvPort:
 
         This uses no request ID, because the cluster would keep one for every step of a graph.
         """
-        failures, unknown = 0, None
+        failures = 0
+        unknown = None
         while True:
             try:
                 return await self._call(method, *args, **options)

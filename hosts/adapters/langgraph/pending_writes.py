@@ -55,7 +55,8 @@ class PendingWrites:
         """Run a checkpoint's transaction as `KvPort.write` does, with the writes that wait."""
         waiting = [offer for offer, its_home in self._offers.copy().items() if its_home == home]
         offers = [offer for offer in waiting[:SHARED_WRITES_MAX] if self._offers.pop(offer, None)]
-        shared, is_stored = [offer.operation for offer in offers], False
+        shared = [offer.operation for offer in offers]
+        is_stored = False
         try:
             is_stored = await self._keys.write([*shared, *operations], *conditions)
         finally:

@@ -90,9 +90,11 @@ def _plan(
         if root and (root in dropped_roots or root < oldest_root):
             doomed += members
             continue
-        needed, oldest = _ancestors_needed(chosen.values(), members), min(chosen, default="")
+        needed = _ancestors_needed(chosen.values(), members)
+        oldest = min(chosen, default="")
         if not ns:
-            oldest_root, points = oldest, _replay_points(chosen.values())
+            oldest_root = oldest
+            points = _replay_points(chosen.values())
             dropped_roots = {group.id for group in members if group.stored} - chosen.keys()
         previous = None
         for group in members:
@@ -118,7 +120,8 @@ async def trim(keys: KvPort, home: str, prefix: str, choose: Choose, *, undo: bo
 
     With `undo` they leave no gap, so that the thread reads as if they had never been written.
     """
-    groups, is_subgraph = await read_groups(keys, prefix), prefix != home + "c/"
+    groups = await read_groups(keys, prefix)
+    is_subgraph = prefix != home + "c/"
     points = _replay_points(await read_groups(keys, home + "c//") if is_subgraph else ())
     doomed, hide, gaps = _plan(groups, choose, points)
     marks = [(put(key, []), group) for key, group in gaps.items() if not (undo or group.starts_gap)]

@@ -172,7 +172,9 @@ class QuorateSaver(BaseCheckpointSaver[int]):
             for channel, version in versions.items():
                 if isinstance(version, str) and is_counted and STRING_VERSION.match(version):
                     versions[channel] = int(version[:32])
-        thread, ns, parent = stored["thread"], stored["ns"], stored["parent"]
+        thread = stored["thread"]
+        ns = stored["ns"]
+        parent = stored["parent"]
         return CheckpointTuple(
             _config(thread, ns, group.id),
             checkpoint,
@@ -272,7 +274,8 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         thread, ns, checkpoint_id = _address(config)
         found: dict[str, DeltaChannelHistory] = {channel: {"writes": []} for channel in channels}
         target = await self._find(thread, ns, checkpoint_id)
-        stored, remaining = target and target.stored, set(channels)
+        stored = target and target.stored
+        remaining = set(channels)
         if target is None or stored is None:
             if checkpoint_id and remaining:
                 raise _deleted(thread, checkpoint_id)
@@ -320,7 +323,8 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         thread, ns, parent_id = _address(config)
         parent = await self._checkpoints.parent(thread, ns, parent_id) if parent_id else None
         dumps = self.serde.dumps_typed
-        values, versions = checkpoint["channel_values"], checkpoint["channel_versions"]
+        values = checkpoint["channel_values"]
+        versions = checkpoint["channel_versions"]
         delta = set(metadata.get("counters_since_delta_snapshot") or ())
         if parent and metadata.get("source") != "loop":  # a manual update can lack the counters
             delta.update(parent["replays"])
@@ -349,11 +353,13 @@ class QuorateSaver(BaseCheckpointSaver[int]):
 
     async def _maintain(self, checkpoint_id: str, stored: CheckpointRecord) -> None:
         if (keep := self._keep) is not None:
-            excess, batch = stored["depth"] + 1 - keep, max(1, keep // 2)
+            excess = stored["depth"] + 1 - keep
+            batch = max(1, keep // 2)
             # Forks make a thread larger but not deeper, so some other checkpoints trim it too.
             is_sampled = crc32(checkpoint_id.encode()) % (2 * keep) == 0
             if is_sampled or (excess > 0 and excess % batch == 0):
-                home, ns = thread_prefix(stored["thread"]), stored["ns"]
+                home = thread_prefix(stored["thread"])
+                ns = stored["ns"]
                 prefix = ns_prefix(stored["thread"], ns) if ns else home + "c/"
                 await retention.trim(self._keys, home, prefix, retention.newest(keep, keep))
         shared = self._checkpoints
@@ -383,7 +389,8 @@ class QuorateSaver(BaseCheckpointSaver[int]):
 
     async def _copy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
         """Copy a thread's checkpoints and writes to another thread."""
-        source, target = str(source_thread_id), str(target_thread_id)
+        source = str(source_thread_id)
+        target = str(target_thread_id)
         await self._has_expired(thread_prefix(target))
         if source != target and not await self._has_expired(thread_prefix(source)):
             await self._checkpoints.copy(source, target)
@@ -486,7 +493,8 @@ def _contains(found: Any, wanted: Any) -> bool:
         fields = cast("dict[Any, Any]", wanted).items()
         return all(key in found and _contains(found[key], one) for key, one in fields)
     if isinstance(wanted, list | tuple) and isinstance(found, list):
-        items, needles = cast("list[Any]", found), cast("Sequence[Any]", wanted)
+        items = cast("list[Any]", found)
+        needles = cast("Sequence[Any]", wanted)
         return all(any(_contains(item, one) for item in items) for one in needles)
     return bool(cast(object, found) == cast(object, wanted))
 

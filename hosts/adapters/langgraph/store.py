@@ -133,7 +133,8 @@ class QuorateStore(BaseStore):
         raise NotCommitted(f"other writers kept creating and deleting item {op.key!r:.60}")
 
     async def _search(self, op: SearchOp) -> list[SearchItem]:
-        end, conditions = op.offset + op.limit, _with_lists(op.filter or {})
+        end = op.offset + op.limit
+        conditions = _with_lists(op.filter or {})
         found: list[Record] = []
 
         def newest() -> list[Record]:
