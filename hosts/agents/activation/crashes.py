@@ -88,7 +88,7 @@ class Crashes:
         self.lease = lease
         self.started: dict[Guard, None] = {}
         """The guards that are between `start` and the end of an attempt."""
-        self.isolation = Isolation[Guard](context.loop, self.started)
+        self.isolation: Isolation[Guard] = Isolation(context.loop, self.started)
         self.watched: set[Activation] = set()
         """The activations that may have records."""
         self.collector = _Collector(context)

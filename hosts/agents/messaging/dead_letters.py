@@ -136,9 +136,9 @@ class DeadLetters:
 
     def __init__(self, kept_max: int, group: Group) -> None:
         self._group = group
-        self._retryable = defaultdict[str, dict[str, RetryableLetter]](dict)
+        self._retryable: defaultdict[str, dict[str, RetryableLetter]] = defaultdict(dict)
         """By `owner_of` and ID, oldest first."""
-        self._sizes = Counter[str]()
+        self._sizes: Counter[str] = Counter()
         self._now = group.clock.wall
         self._failures = group.failures
         self._kept: deque[DeadLetter] = deque(maxlen=kept_max)

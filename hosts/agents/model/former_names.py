@@ -91,7 +91,7 @@ def renamed_methods(cls: type[Any]) -> dict[str, str]:
         UsageError: A former name is still in use, or two methods declare it.
     """
     kind = kind_of(cls)
-    renamed = dict[str, str]()
+    renamed: dict[str, str] = {}
     for name, _ in inspect.getmembers(cls, inspect.isfunction):
         versions = [vars(base).get(name) for base in cls.__mro__]
         for former in (one for each in versions for one in getattr(each, FORMER_NAMES, ())):

@@ -91,7 +91,7 @@ class Balancer(TaskOwner):
         self._after: dict[int, str] = {}
         """Lease -> the last agent that was considered."""
         self._counts: dict[str, int] = dict.fromkeys(("looks", "moved", "failed"), 0)
-        self._why = Counter[str]()
+        self._why: Counter[str] = Counter()
         self.group.requests.handle(IN_USE, self._on_in_use)
 
     # --- lifecycle --------------------------------------------------------------------------------

@@ -109,7 +109,7 @@ class FailoverPlacer(TaskOwner):
         self._futile_passes = 0
         self._rest_s = 0.0
         """The duration of the last pass without progress, times `RESTS`."""
-        self._failed_over = defaultdict[str, Counter[str]](Counter)
+        self._failed_over: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self.on_failed_over: Callable[[str, Mapping[str, int]], None] = lambda former, to: None
         """Called after a pass with a host that lost agents, and how many each new host got."""
         self.on_unplaced: Callable[[AgentRecord], None] = lambda record: None

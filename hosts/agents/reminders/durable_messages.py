@@ -454,7 +454,7 @@ class DurableMessages(Deliveries):
         """Start or give up a missing agent. Below command version 12, also delete handled rows."""
         machine = self._group.machine
         name = target_of(prefix)
-        over = list[str]()
+        over: list[str] = []
         failure = ""
         for row in machine.kv_rows(prefix, AGENT_MESSAGES, step=PAGE_ROWS):
             message = read_message(row.value)

@@ -88,7 +88,7 @@ class StoredDeadLetters:
         if self._dead_credit_rows:
             return
         group = self._group
-        sizes = Counter[str]()
+        sizes: Counter[str] = Counter()
         for row in group.machine.kv_rows_reverse("", DEAD):
             self._dead_credit_rows -= 1
             if not self._dead_credit_rows % PAGE_ROWS:

@@ -218,7 +218,7 @@ class Committer:
     async def _upload(self, buffer: TurnBuffer, keys: Iterable[str], until: float) -> None:
         """Replace the large values in the buffer by references."""
         plane = self._plane
-        references = dict[str, bytes]()
+        references: dict[str, bytes] = {}
         for key in keys:
             value = buffer.strong[key]
             assert value is not None

@@ -43,7 +43,7 @@ def find_own(plane: StoreContext, key: str) -> MarkerScan | None:
 def find_last(plane: StoreContext, scope: str) -> MarkerScan:
     """Return the last marker of a scope that this host has."""
     best = MarkerScan()
-    keys = list[str]()
+    keys: list[str] = []
     for key in plane.replica.keys_under(STORE, f"{scope}/{TURN}", limit=EPOCHS_MAX):
         entry = entry_at(plane, key)
         if entry is None or entry.value is None:

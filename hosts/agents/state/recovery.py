@@ -121,7 +121,7 @@ class Recovery:
             *(self._rpc.ask(peer, scope, until) for peer in peers), return_exceptions=True
         )
         states = 0
-        missing = list[str]()
+        missing: list[str] = []
         for peer, answer in zip(peers, answers, strict=True):
             if isinstance(answer, QuorateError):
                 missing.append(peer)
