@@ -280,7 +280,7 @@ class BodyScope:
         self.started: dict[str, tuple[str, Child]] = {}
         self._displaced: set[str] = set()
         """The contents of the links at whose positions this execution made other calls."""
-        self._recorded_methods = set[str]()
+        self._recorded_methods: set[str] = set()
         self._unmatched: dict[str, set[str]] = {}
         """For the content of each recorded call, the links that the body has yet to reach."""
         self._sent_before_retry: dict[str, list[str]] = {}

@@ -32,7 +32,7 @@ class Admissions(LeaderTask):
 
     def __init__(self, context: AgentContext) -> None:
         super().__init__(context, "admit runs")
-        self._changed = OrderedDict[str, OrderedDict[str, None]]()
+        self._changed: OrderedDict[str, OrderedDict[str, None]] = OrderedDict()
         """The keys to look at, in turn, each with its runs that may have ended."""
         self._term = 0
         self._review_from: str | None = None

@@ -68,8 +68,8 @@ def stored_position(machine: Machine, id_: str, agent: str) -> Position:
 
 async def ask_positions(group: Group, run_ids: Sequence[str]) -> dict[str, Position]:
     """Return the positions of those runs that a reachable host has in memory."""
-    ids_by_host = dict[str, list[str]]()
-    reported = dict[str, list[Any]]()
+    ids_by_host: dict[str, list[str]] = {}
+    reported: dict[str, list[Any]] = {}
     for number, id_ in enumerate(run_ids, 1):
         run = rows.open_run(group.machine, id_)
         if run and (agent := group.machine.agent(run.agent)):

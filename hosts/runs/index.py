@@ -137,8 +137,8 @@ class RunIndex:
     def _clear(self) -> None:
         self._orders = {status: _Orders() for status in STATUSES}
         self._size = 0
-        self._changed = deque[str]()
-        self._is_changed = set[str]()
+        self._changed: deque[str] = deque()
+        self._is_changed: set[str] = set()
         self._covers_ended = False
         self._build_from: str | None = ""
         """The key at which the build continues; None if it is complete."""

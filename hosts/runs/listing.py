@@ -149,7 +149,7 @@ class Listing:
         is_indexed = newest or (is_filtered and group.own_loop.is_free())
         if newest:
             group.own_loop.check()
-        found = list[Run[Any]]()
+        found: list[Run[Any]] = []
         budget = PageBudget(limit)
         last = ""
         revision = group.machine.revision
@@ -210,7 +210,7 @@ async def describe_all(
     Returns:
         The descriptions that fit into `budget`, and whether any did not.
     """
-    rows = list[dict[str, Any]]()
+    rows: list[dict[str, Any]] = []
     work = 0
     for run in runs:
         with suppress(NotFound):

@@ -113,7 +113,7 @@ class LocalRuns(Deliveries):
     ) -> None:
         super().__init__(context, this_host)
         self.method_of = method_of
-        self.gate = StepGate[RunningStep, StepRunner](context.group, context.departure)
+        self.gate: StepGate[RunningStep, StepRunner] = StepGate(context.group, context.departure)
         self._bindings = bindings
         self._live: dict[str, RunExecution] = {}
         self._of: dict[Activation, dict[str, RunExecution]] = {}
@@ -181,7 +181,7 @@ class LocalRuns(Deliveries):
         run = RunRow(name, method, body, now_ms, now_ms, carried=carried, min_version=min_version)
         new = [still_absent(id_, RUNS)]
         at_ms = self.due_ms(delay_s)
-        writes = list[commands.Command]()
+        writes: list[commands.Command] = []
         if parent is not None:
             run = run._replace(parent=parent[0])
             new = new + parent[1]

@@ -187,8 +187,8 @@ class RunOutput:
         """Merge the consecutive rows of each step, because a row is much larger than a token."""
         self._new_rows = size_bytes = 0
         step = ""
-        records = list["KvRecord"]()
-        pieces = list[Piece]()
+        records: list[KvRecord] = []
+        pieces: list[Piece] = []
         for record in list(self._records()):
             last, speaker, more = self._read(record)
             if last > self._kept:  # the run's next host may still repeat that write

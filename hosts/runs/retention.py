@@ -199,7 +199,7 @@ class RunCollector(RunCleanup):
             if not first:
                 return
             start = first[0].key
-            ready = list["Command"]()
+            ready: list[Command] = []
             for command in islice(self._deletions(start, stop), TRANSACTIONS_AT_ONCE):
                 ready.append(command)
                 await asyncio.sleep(0)
@@ -285,7 +285,7 @@ class OrphanedRuns(RunCleanup):
         """Agents to look at in the next round, in a repeatable order."""
         self._gone: dict[str, float] = {}
         """Missing agents that have open runs -> when that was first seen (monotonic)."""
-        self._revisions = deque[tuple[float, int]]()
+        self._revisions: deque[tuple[float, int]] = deque()
         """The time and revision of recent rounds. They tell the age of a run on this clock."""
         self._review_from = ""
 
@@ -342,7 +342,7 @@ class OrphanedRuns(RunCleanup):
     async def _fail_runs(self, names: list[str]) -> None:
         """Fail the runs of these agents, except those that were opened within `NOBODY_S`."""
         machine = self._group.machine
-        ready = list["KvRecord"]()
+        ready: list[KvRecord] = []
         for name in names:
             has_runs = False
             for count, row in enumerate(machine.kv_rows(f"{name}*", OPEN_RUNS), 1):

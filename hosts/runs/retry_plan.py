@@ -94,7 +94,7 @@ def retry_writes(
     for name in sorted(filter(kind_of, rows), key=lambda name: name == step):
         row = rows[name]
         undo = rows.get(UNDO + name)
-        writes = list[commands.Command]()
+        writes: list[commands.Command] = []
         is_undone = undo is not None and undo.error is None
         if undo is not None:
             writes.append(delete(UNDO + name))

@@ -75,7 +75,7 @@ class RunPurger(LeaderTask):
         after = ""
         while page := await self._runs.list(agent=name, after=after, limit=PAGE_ROWS):
             successor = machine.agent(name)
-            ended = list[str]()
+            ended: list[str] = []
             after = page[-1].id
             for row in filter(None, (machine.kv_get(run.id, RUNS) for run in page)):
                 if not read_run(row.value).is_over:

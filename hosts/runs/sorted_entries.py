@@ -79,7 +79,7 @@ class SortedEntries:
         first, skipped = self._seek(span[0])
         last, taken = self._seek(span[1])
         chunks = range(first, min(last + 1, len(self._chunks)))
-        found = list[str]()
+        found: list[str] = []
         for at in reversed(chunks) if reverse else chunks:
             part = self._chunks[at][skipped if at == first else 0 : taken if at == last else None]
             found += reversed(part) if reverse else part

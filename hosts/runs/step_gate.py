@@ -64,7 +64,7 @@ class StepGate[Step, Runner]:
 
     def _is_awaited(self, agent: str, run_id: str) -> bool:
         """Return whether running work needs this run, or one of its ancestors, to continue here."""
-        seen = set[str]()
+        seen: set[str] = set()
         while self._awaited_by and run_id not in seen:
             seen.add(run_id)
             waiters = self._awaited_by.get(run_id, ())

@@ -62,7 +62,7 @@ class Mailbox:
         if not self._is_loaded:
             return []
         machine = self._machine
-        names = list[str]()
+        names: list[str] = []
         rows: Iterable[KvRecord | None] = (
             machine.kv_rows(f"{self._id}*", MAIL)
             if keys is None

@@ -54,7 +54,7 @@ def _trace(call: Callable[[Any], Any]) -> set[tuple[str, ...]]:
         and (method, function, variable) for each local variable of all its callers.
     """
     loop = asyncio.get_running_loop()
-    seen = set[tuple[str, ...]]()
+    seen: set[tuple[str, ...]] = set()
 
     def record(
         method: str, plain: Callable[..., object], *args: object, **options: object
