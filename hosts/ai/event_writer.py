@@ -77,7 +77,7 @@ class Reporter(AbstractCapability[Any]):
         self._channel = None if run is None else run.events()
         self._request = ModelRequestParameters()
         self._exchanges = exchanges
-        self._counts = Counter[str]()
+        self._counts: Counter[str] = Counter()
         self._is_replay = False
         self._held: list[tuple[str, bytes]] = []
         """Rejections of calls, until a replay goes on. Its code may only lack the tool for now."""
