@@ -116,8 +116,8 @@ class Backlogs:
         if _share(log, limits, 0) < WARNING_SHARE:
             return Backlog()
         newest = rows.get(self._group.machine, rows.key_of(rows.NEWEST_GROUP, topic))
-        groups = SubjectIndex[tuple[int, str]]()
-        firsts = dict[str, int]()
+        groups: SubjectIndex[tuple[int, str]] = SubjectIndex()
+        firsts: dict[str, int] = {}
         async for key, (name, pattern, position, *_) in rows.scan(self._group, rows.GROUP, topic):
             if is_protected(self._group.machine, key, position):
                 firsts[key] = await self._first_claim(key, log.floor) or position + 1

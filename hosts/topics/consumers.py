@@ -98,7 +98,7 @@ class Consumers(ABC):
         self.failed: dict[int, FailedAttempt] = {}
         self.finished: dict[int, None] = {}
         """Like `failed`, these are not committed yet."""
-        self._prefetched = deque[Taken]()
+        self._prefetched: deque[Taken] = deque()
         self._batch_timer: Timer | None = None
         self._batch_until = 0.0
         self.prefetch_count = 0

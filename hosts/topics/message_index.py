@@ -105,8 +105,8 @@ class Log:
         self.entries: list[Entry] = []
         self.size_bytes = 0
         self.floor: int = rows.get(self._group.machine, rows.key_of(rows.FLOOR, topic), 0)
-        self.waiters = SubjectIndex[Waiter]()
-        self.busy_readers = WeakSet[LogReader]()
+        self.waiters: SubjectIndex[Waiter] = SubjectIndex()
+        self.busy_readers: WeakSet[LogReader] = WeakSet()
         self.used_at = 0.0
         self.read_by: tuple[object, int] = (), 0
         """A set of consumer groups, and a position up to which they need no message."""
@@ -177,7 +177,7 @@ class Log:
 
     def _advance_readers(self, floor: int) -> None:
         """Move the busy readers past the messages up to `floor`, unless they would miss one."""
-        unaffected = SubjectIndex[LogReader]()
+        unaffected: SubjectIndex[LogReader] = SubjectIndex()
         for reader in self.busy_readers:
             if self.floor <= reader.position < floor:
                 unaffected.add(reader.pattern, reader)

@@ -84,7 +84,7 @@ class Publisher:
         self._group = background.group
         self.total = 0
         self._batcher = Batcher(self._group.own_loop, self._write_batch, BATCH)
-        self._waiting_publishes = OrderedDict[object, None]()
+        self._waiting_publishes: OrderedDict[object, None] = OrderedDict()
         """The publishes that wait for the definition of the topics' store, oldest first."""
         self._wait_ended = Signal(self._group.own_loop.create_future)
 

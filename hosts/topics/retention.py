@@ -46,7 +46,7 @@ class Retention:
         self._logs = logs
         self._router = router
         self._backlogs = backlogs
-        self._grown_bytes = Counter[str]()
+        self._grown_bytes: Counter[str] = Counter()
         self._group = background.group
         self._trimming = asyncio.Semaphore(TOPICS_AT_ONCE)
 
@@ -134,10 +134,10 @@ class Retention:
         return first[:count]
 
     async def _tell_groups(self, topic: str, going: list[Entry]) -> list[str]:
-        groups = SubjectIndex[tuple[str, int]]()
-        names = dict[str, str]()
+        groups: SubjectIndex[tuple[str, int]] = SubjectIndex()
+        names: dict[str, str] = {}
         machine = self._group.machine
-        protected = set[str]()
+        protected: set[str] = set()
         is_current = machine.command_version >= SAFE_DEFAULTS_VERSION
         async for key, (name, pattern, position, *_) in rows.scan(self._group, rows.GROUP, topic):
             if position < going[-1].position:

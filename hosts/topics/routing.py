@@ -65,7 +65,7 @@ class Router:
         """kind -> name -> life, as far as they were read."""
         self._read_to: str | None = ""
         """The last agent name that was read, or None once all were read."""
-        self._sent_counts = Counter[str]()
+        self._sent_counts: Counter[str] = Counter()
         self._behind: set[str] = set()
         self._starting = asyncio.Semaphore(STARTS_AT_ONCE)
 

@@ -69,7 +69,7 @@ class StatelessWorkers:
         self._background = background
         self._group = background.group
         self._delegate = delegate
-        self._turns = WeakValueDictionary[ConsumerGroupId, asyncio.Lock]()
+        self._turns: WeakValueDictionary[ConsumerGroupId, asyncio.Lock] = WeakValueDictionary()
         """Workers claim one at a time, so that a new message does not cost each of them a lease."""
 
     async def take(

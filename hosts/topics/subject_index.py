@@ -18,7 +18,7 @@ class SubjectIndex[T]:
     """Values indexed by pattern. The index is false while it is empty."""
 
     def __init__(self) -> None:
-        self._prefixes = PrefixIndex[str]()
+        self._prefixes: PrefixIndex[str] = PrefixIndex()
         self._ends: dict[str, PrefixIndex[tuple[Pattern, T]]] = {}
 
     def __bool__(self) -> bool:

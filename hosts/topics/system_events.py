@@ -110,7 +110,7 @@ class SystemEvents:
         self._background.soon(self._tell_of_agents)
 
     def _steps(self, events: list[Event], mark: list[int]) -> Iterator[Step]:
-        counts = Counter[int]()
+        counts: Counter[int] = Counter()
         for event in events:
             counts[event.revision] += 1
             after = [event.revision, counts[event.revision]]

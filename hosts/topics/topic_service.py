@@ -83,7 +83,7 @@ class TopicService:
         await self._topics.declared.wait(until)
         await self._group.read_point("linearizable", max(0.0, until - now()))
         groups: dict[str, dict[str, Any]] = {}
-        wanted = SubjectIndex[tuple[str, int]]()
+        wanted: SubjectIndex[tuple[str, int]] = SubjectIndex()
         async for key, (name, pattern, at, *_) in rows.scan(self._group, rows.GROUP, topic.name):
             groups[key] = {"name": name, "pattern": pattern, "waiting": 0, "taken": 0}
             wanted.add(Pattern(pattern), (key, at))

@@ -76,7 +76,9 @@ class Topics:
         )
         self._shares: dict[tuple[str, str], GroupConsumer] = {}
         """The shares that follow the log. One whose group was deleted leaves until it is used."""
-        self._known_shares = WeakValueDictionary[tuple[str, str], GroupConsumer]()
+        self._known_shares: WeakValueDictionary[tuple[str, str], GroupConsumer] = (
+            WeakValueDictionary()
+        )
         """Also those that only a member refers to: two for one group would undo their claims."""
         process = Process(context.group, context.loop, context.group.suspects)
         self._group_context = GroupContext(
