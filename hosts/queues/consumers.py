@@ -47,8 +47,8 @@ class ConsumerRegistry:
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
-        self._slots = Counter[_Stage]()
-        self._waits = Counter[_Stage]()
+        self._slots: Counter[_Stage] = Counter()
+        self._waits: Counter[_Stage] = Counter()
         self._asked: dict[_Stage, tuple[float, Kind]] = {}
         """Ordered by the time of the last request."""
         self.process = 0

@@ -236,7 +236,7 @@ class Jobs:
         self, left_s: float, queue: str, puts: list[Put], *, fills: bool = False
     ) -> dict[int, NotAdded]:
         jobs = [job for job, _ in puts]
-        declared = dict[str, Any]()
+        declared: dict[str, Any] = {}
         last = None
         for _, options in puts:
             if options and options is not last:
@@ -301,8 +301,8 @@ class Jobs:
         _, ids = await self._send(left_s, queue, reports, take)
         if take is None or not ids:
             return []
-        jobs = list[View]()
-        missed = list[Report]()
+        jobs: list[View] = []
+        missed: list[Report] = []
         now_ms = self._group.time.now_ms()
         for row, job in self._taken(queue, ids, take.taker):
             has_expired = 0 < row.expires_ms <= now_ms and not row.accepted and not row.failures
@@ -491,7 +491,7 @@ class Jobs:
     ) -> tuple[list[View], str | None]:
         """Return a page of jobs in ID order, and the cursor of the next page."""
         queue = checks.name(queue)
-        jobs = list[View]()
+        jobs: list[View] = []
         budget = PageBudget(limit, PAGE_BYTES)
         checks.listing(status, limit)
         await self._group.read_point("linearizable", left_s)

@@ -98,7 +98,7 @@ class TakeExpiry:
     def run_out(self) -> list[Running]:
         """Return the expired takes in the next page."""
         now = self._group.clock.monotonic()
-        over = list[Running]()
+        over: list[Running] = []
         self._pass = self._pass or self._writes.takes()
         page = list(islice(self._pass, PAGE_ROWS))
         for take, row in page:

@@ -88,7 +88,7 @@ async def put_once(
     scope = current_scope()
     asked_id = change.get("request_id")
     work = idempotent_attempt({"delivery": delivery})
-    stored = list[Job[Any]]()
+    stored: list[Job[Any]] = []
     if delivery == "exactly_once" and scope is not None and scope.records("put"):
         content = content_of(f"queue {ref.name!r}", [options.key, asked_id], *values.values())
         name = scope.name("put", content)
@@ -178,7 +178,7 @@ class JobOutbox(LeaderTask):
     ) -> dict[str, bytes]:
         """Return the values as a turn's commit carries them: uploaded, if they do not fit it."""
         buffer = activation_of(turn).state.begin(turn)
-        stored = dict[str, bytes]()
+        stored: dict[str, bytes] = {}
         size_bytes = uploads = 0
         for suffix, data in values.items():
             if buffer.must_upload(len(data), size_bytes, uploads):
@@ -213,9 +213,9 @@ class JobOutbox(LeaderTask):
         encoded = encode_options(options)
         if jobs and self._room(ref.name) < len(jobs):
             raise checks.full(ref.name)
-        rows = list[tuple[str, bytes]]()
-        commits = list[OutboxEntry]()
-        added = list[Job[Any]]()
+        rows: list[tuple[str, bytes]] = []
+        commits: list[OutboxEntry] = []
+        added: list[Job[Any]] = []
         for own_id, value, stored in jobs:
             position = self._id()
             view: View = {"id": own_id or position, "data": value, "key": options.key}
@@ -295,7 +295,7 @@ class JobOutbox(LeaderTask):
         return len(jobs)
 
     def _first(self, queue: str, count: int) -> list[NewJob]:
-        jobs = list[NewJob]()
+        jobs: list[NewJob] = []
         size_bytes = 0
         rows = self._group.machine.kv_rows(outbox_key(queue, ""), OUTBOX, step=PAGE_ROWS)
         for job in map(read_job, heapq.nsmallest(count, rows, key=position_of)):

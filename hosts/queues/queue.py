@@ -363,7 +363,7 @@ class Queue(Generic[V]):
         stored = list(zip(ids, await self._stored(values, options, change), strict=True))
         unsent = chunks(stored, options)
         added = 0
-        known = dict[str, View]()
+        known: dict[str, View] = {}
         outcome = OutcomeTracker()
 
         async def attempt(left_s: float) -> None:
@@ -410,7 +410,7 @@ class Queue(Generic[V]):
         outbox: JobOutbox = activation_of(turn).host.services.job_outbox
         left_s = self._transport.seconds(change.get("timeout"))
         named = change.get("request_id")
-        jobs = dict[str, Job[V]]()
+        jobs: dict[str, Job[V]] = {}
         if named is not None and not outbox.takes_ids:
             raise UsageError(
                 f"queue {self.name!r}: a job that is committed with the turn takes no request ID "
