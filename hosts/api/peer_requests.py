@@ -167,7 +167,7 @@ class AgentRpc(TaskOwner):
         async def read_state(agent: Any) -> None:
             names: list[str] = await agent.state.keys(limit=limit + 1)
             budget = PageBudget(limit)
-            values = dict[str, Any]()
+            values: dict[str, Any] = {}
             for key in names[:limit]:
                 value = await _value_of(agent.state, key)
                 if not budget.take((key, value)):

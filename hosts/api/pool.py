@@ -233,7 +233,7 @@ class Pool[A: Agent](Blueprint, Agent):
         call = getattr(self.any, method.__name__)
         size = len(await self._members.names())
         free = asyncio.Semaphore(size)
-        calls = deque[asyncio.Future[R]]()
+        calls: deque[asyncio.Future[R]] = deque()
 
         async def one(value: V) -> R:
             async with free:

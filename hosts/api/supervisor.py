@@ -290,7 +290,7 @@ class Keeper(Agent):
 
         async def start(name: str) -> None:
             kind = missing[name][0]
-            options = dict[str, Any](missing[name][1])
+            options: dict[str, Any] = dict(missing[name][1])
             if "size" in self.args:
                 options["hints"] = {"spread": self.name, **(options.get("hints") or {})}
             # a plan is untrusted: never import its classes
