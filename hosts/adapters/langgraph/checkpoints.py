@@ -80,7 +80,7 @@ class CheckpointRows:
 
     prefix: str
     stored: CheckpointRecord | None = None
-    rows: list[Record] = field(default_factory=list[Record])
+    rows: list[Record] = field(default_factory=list)
 
     @property
     def id(self) -> str:
