@@ -187,8 +187,7 @@ class Activations:
     def activate(self, record: AgentRecord) -> Activation:
         """Create an activation for a binding to this host. Raises `UnknownClass`, `UsageError`."""
         activation = Activation(self, record, self.classes.find(record.kind), spec_of(record.spec))
-        key = (record.name, record.life)
-        _, activation.restored = self._checkpoints.pop(key, (0, None))
+        _, activation.restored = self._checkpoints.pop((record.name, record.life), (0, None))
         self.live[record.name] = activation
         self._counts["brought_up"] += 1
         message_loop.start(activation, self.crashes.on_activation(activation))
@@ -331,8 +330,7 @@ class Activations:
         self._remove(activation)
         if activation.status is not Status.STOPPING:
             activation.become(LifecycleEvent.STOPS)
-        waiting = activation.drop(None)
-        for message in waiting:
+        for message in activation.drop(None):
             self._tell_dead(activation.name, message, reason)
         self._spawn(self._last_words(activation, reason))
 
@@ -502,8 +500,7 @@ class Activations:
 
     async def close(self) -> None:
         """End every activation without running hooks, and wait for their tasks."""
-        activations = list(self.live.values())
-        for activation in activations:
+        for activation in list(self.live.values()):
             if activation.mailbox.parked:  # their senders keep them until this host has restarted
                 self.lose(activation)
                 continue

@@ -325,8 +325,7 @@ class Mailbox:
     def _extend(self, message: Message, now: float) -> None:
         """Give a background ask its whole timeout again, as if it had just arrived."""
         timeout_s = self._timeout_s(message)
-        wait_s = min(timeout_s, message.until - now)
-        self._owner.host.on_extended(self._owner, message, wait_s)
+        self._owner.host.on_extended(self._owner, message, min(timeout_s, message.until - now))
         message.came_at = message.deadline - timeout_s
 
     def _plan_notice(self, message: Message, now: float) -> None:

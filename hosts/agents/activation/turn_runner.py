@@ -369,8 +369,9 @@ def check_request(
     assert message.options is not None
     fingerprint = call_fingerprint(activation.host.context.group, activation.name, message, method)
     if first is not None and not is_repeat(first.fingerprint, fingerprint):
-        what = f"agent {activation.name!r}, {message.method}"
-        raise fingerprints.reuse_error(what, message.options["request_id"])
+        raise fingerprints.reuse_error(
+            f"agent {activation.name!r}, {message.method}", message.options["request_id"]
+        )
     return fingerprint
 
 

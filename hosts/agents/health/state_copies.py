@@ -174,8 +174,7 @@ class StateCopies:
             memory = codec.encode_value(await agent.on_checkpoint())
         last = newest([await state.read_hidden(place) for place in PLACES])
         number = 1 if last is None else last.number + 1
-        made = StateCopy(number, self._group.clock.wall(), activation.epoch, rows, memory)
-        data = pack(made)
+        data = pack(StateCopy(number, self._group.clock.wall(), activation.epoch, rows, memory))
         if len(data) > BACKUP_BYTES_MAX:
             self._counts["too_large"] += 1
             return False

@@ -504,8 +504,7 @@ class MessageRouter(TaskOwner):
 
     def unconfirmed_targets(self) -> list[str]:
         """Return the agents to which messages of this host's agents may still be in flight."""
-        routes = self.routes.items()
-        return [*self.holds, *(name for name, route in routes if route.is_unconfirmed)]
+        return [*self.holds, *(name for name, route in self.routes.items() if route.is_unconfirmed)]
 
     def _can_route(self, target: str) -> bool:
         """Return False if messages to an agent wait for a failover, or for room on a link."""

@@ -69,8 +69,7 @@ class MigrationTarget(TaskOwner):
 
     async def _cover(self, token: bytes) -> bool:
         if token:
-            until = self._now() + CALL_TIMEOUT_S
-            await self.parts.states.shared.cover(token, until)
+            await self.parts.states.shared.cover(token, self._now() + CALL_TIMEOUT_S)
         return True
 
     def _on_prepare(self, peer: str, args: list[Any], reply: Reply) -> None:

@@ -291,8 +291,7 @@ class AgentState(PublicApi, TypedKeys):
                 await wait_for_earlier_turns()
         if not self._progress.keyspace.whole or self._progress.in_doubt:
             await self._reads.bring(full, self._plane.until(options.get("timeout")))
-        state = self._reads.state_of(full, kind)
-        return buffer.operate(full, kind, op, args, state, requested)
+        return buffer.operate(full, kind, op, args, self._reads.state_of(full, kind), requested)
 
     # --- reading ----------------------------------------------------------------------------------
 

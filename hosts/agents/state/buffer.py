@@ -364,8 +364,7 @@ class TurnBuffer:
         """Like `put`, but a strong value that does not fit the commit becomes a large value."""
         if value is None or len(value) < LARGE_BYTES_MIN or asked.level != "strong":
             return self.put(key, value, asked)
-        room_bytes = self.limits.bytes_max - self.strong_bytes - len(key)
-        if len(value) <= min(room_bytes, VALUE_BYTES_MAX):
+        if len(value) <= min(self.limits.bytes_max - self.strong_bytes - len(key), VALUE_BYTES_MAX):
             return self.put(key, value, asked)
         if len(value) > LARGE_VALUE_BYTES_MAX:
             raise LimitExceeded(

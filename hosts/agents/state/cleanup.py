@@ -103,8 +103,7 @@ class Cleanup(TaskOwner):
         """
         if scope in self._shared.open_here or incarnation_of(scope) is None:
             return
-        until = self._now() + CALL_S
-        core = (await self._shared.ready(until)).core
+        core = (await self._shared.ready(self._now() + CALL_S)).core
         if core.plane.strong.has_any(core.name):
             await self._clean_strong(core, scope)
         if core.is_home(scope + "/"):
@@ -116,9 +115,8 @@ class Cleanup(TaskOwner):
         raise _nobody(scope)
 
     async def _clean_strong(self, core: Keyspace, scope: str) -> None:
-        machine = self._group.machine
         prefix = scope + "/"
-        more = bool(machine.kv_range(prefix=prefix, ns=NAMESPACE, limit=1))
+        more = bool(self._group.machine.kv_range(prefix=prefix, ns=NAMESPACE, limit=1))
         while more:
             command = commands.delete_prefix(prefix, NAMESPACE)
             _, _, answer = await self._group.propose(command, 64, CALL_S)
@@ -152,8 +150,7 @@ class Cleanup(TaskOwner):
     async def _answer(self, args: list[Any], reply: Reply) -> None:
         try:
             scope = str(args[0])
-            until = self._now() + CALL_S
-            core = (await self._shared.ready(until)).core
+            core = (await self._shared.ready(self._now() + CALL_S)).core
             if incarnation_of(scope) is None or not core.is_home(scope + "/"):
                 raise _nobody(scope)
             await self._clean_local(core, scope)

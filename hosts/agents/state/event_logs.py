@@ -271,19 +271,18 @@ class StrongRecords:
             return NewEvent(found, 0, 0, True)
         number, stamp = self._head()
         if expected is not None and expected != number:
-            text = f"log {self._keys.log!r} is at version {number}, not {expected}"
-            raise VersionConflict(text, number)
+            raise VersionConflict(
+                f"log {self._keys.log!r} is at version {number}, not {expected}", number
+            )
         made = event._replace(
             strand=STRONG, number=number + 1, stamp=self._storage.stamp(max(stamp, event.stamp))
         )
         strong = WriteSpec("strong")
-        key = self._keys.event(STRONG, made.number)
-        buffer.put(key, codec.encode_value(to_row(made)), strong)
+        buffer.put(self._keys.event(STRONG, made.number), codec.encode_value(to_row(made)), strong)
         if made.event_id is not None:
             place = codec.encode_value(made.number)
             buffer.put(self._keys.strong_id(made.event_id), place, strong)
-        head = codec.encode_value([made.number, made.stamp])
-        buffer.put(self._keys.head, head, strong)
+        buffer.put(self._keys.head, codec.encode_value([made.number, made.stamp]), strong)
         self.batches += 1
         return NewEvent(made, 0, 0, False)
 

@@ -264,8 +264,7 @@ class StateReads:
         found, newest = buffer.shown(key)
         view = written(newest, version) if found else core.view(key)
         if with_large_value(self._plane.group.machine, view).value != read:
-            stamp = self._plane.replica.hlc.now(view.stamp)
-            new = StrongRecord(stamp, value, version)
+            new = StrongRecord(self._plane.replica.hlc.now(view.stamp), value, version)
             self._plane.shadowed.report_ignored(core.name, key, view, new)
 
     def state_of(self, key: str, kind: str) -> CrdtState | None:

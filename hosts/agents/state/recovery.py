@@ -184,8 +184,7 @@ class Recovery:
         self._refuse_gap(progress, set(owners) - places.keys())
 
     async def _ask_to_gather(self, owner: str, scope: str, until: float) -> MarkerScan:
-        plane = self._shared.request_handler.plane
-        left_s = min(plane.left(until), 2 * BARRIER_S)
+        left_s = min(self._shared.request_handler.plane.left(until), 2 * BARRIER_S)
         answer = await self._context.group.requests.ask(owner, GATHER, [scope], left_s)
         try:
             row, actor, seq = answer

@@ -141,9 +141,8 @@ class RecoveryRpc:
                 if left_bytes <= 0:
                     answer.append([[], str(after)])
                     continue
-                replica = self._plane().replica
                 rows, more, size_bytes = page(
-                    replica, str(scope), str(after), vector, bytes_max=left_bytes
+                    self._plane().replica, str(scope), str(after), vector, bytes_max=left_bytes
                 )
                 left_bytes -= size_bytes
                 answer.append([rows, more])
