@@ -374,8 +374,9 @@ class Children:
                 with waiting_for(link.child):
                     await self.wait_ended(link.child)
         except TimeoutError:
-            text = f"the child run {link.child!r} has not ended yet"
-            raise RunStarted(text, run=link.child) from None
+            raise RunStarted(
+                f"the child run {link.child!r} has not ended yet", run=link.child
+            ) from None
         return answer_of(group, find_run(group, link.child)[1])
 
     def _will_wake(self, id_: str) -> bool:

@@ -276,8 +276,7 @@ class RunIndex:
         """Refile some runs whose time has come, or is ahead again. Return their number."""
         old = self._waiting_from
         new = _digits(self._group.time.now_ms() + 1)
-        span = min(old, new), max(old, new)
-        passed = self._by_due.take(span, SLICE_RUNS, reverse=new < old)
+        passed = self._by_due.take((min(old, new), max(old, new)), SLICE_RUNS, reverse=new < old)
         if len(passed) == SLICE_RUNS:
             new = passed[-1] if new < old else passed[-1] + "\0"
         self._waiting_from = new

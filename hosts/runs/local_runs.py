@@ -235,8 +235,7 @@ class LocalRuns(Deliveries):
         method = self.method_of(run.agent, run.method)
         if agent is None or not agent.lease or method is None or method.policy.exclusive:
             return []
-        row = first_row(method.durable, agent.epoch, run.at_ms)
-        return [step_write(id_, BEGUN, row)]
+        return [step_write(id_, BEGUN, first_row(method.durable, agent.epoch, run.at_ms))]
 
     def due_ms(self, delay_s: float) -> int:
         """Return the time at which a run with this delay begins."""

@@ -112,8 +112,9 @@ class RecordedAsk:
         if "run" in answer:
             if self.future:  # it need not be awaited
                 self.future.add_done_callback(retrieve_error)
-            text = f"the call started run {answer['run']!r}, which continues"
-            raise RunStarted(text, run=answer["run"])
+            raise RunStarted(
+                f"the call started run {answer['run']!r}, which continues", run=answer["run"]
+            )
         result = answer["result"]
         if recorded is not answer:
             result = codec.decode_marked(recorded.data.removeprefix(_RESULT_PREFIX))

@@ -467,9 +467,10 @@ class StepRunner:
             # After a failed task group, `asyncio.timeout` does not convert its own cancellation.
             if not limit.expired():
                 raise
-            text = f"step {name!r} took longer than {timeout_s:g} s"
             outcome = "not_applied" if self._is_own(job) else "unknown"
-            raise Timeout(text, outcome=outcome) from error
+            raise Timeout(
+                f"step {name!r} took longer than {timeout_s:g} s", outcome=outcome
+            ) from error
         finally:
             work.close()
 

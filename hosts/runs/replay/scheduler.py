@@ -142,8 +142,7 @@ class BodyScheduler:
     def push(self, callback: Callback, *args: Any, first: bool = False) -> None:
         """Add a callback to the body's queue."""
         self._rounds = 0
-        ready = ReadyCallback(callback, args, None)
-        self._ready.insert(0 if first else len(self._ready), ready)
+        self._ready.insert(0 if first else len(self._ready), ReadyCallback(callback, args, None))
 
     def settle(self) -> bool:
         """Run queued callbacks. Returns False if they must go on after a turn of the loop.
