@@ -302,11 +302,10 @@ class Conversation:
                 kept[-1][1] = entry.source
             else:
                 kept.append([entry.source, entry.source, detail])
-        forgotten = self.forgotten + sum(len(entry.lines) for entry in self.entries[:forget])
         return {
             "version": self.version,
             "kept": kept,
-            "forgotten": forgotten,
+            "forgotten": self.forgotten + sum(len(entry.lines) for entry in self.entries[:forget]),
             "settings": self.settings,
         }
 

@@ -99,8 +99,11 @@ class StreamTimeout:
             if not deadline.expired():
                 raise
             silent_s = self._wait_max_s if self.is_used_up else self._limit_s
-            text = f"the stream was silent for {silent_s} s; see model_settings['timeout']"
-            raise ModelTimeoutError(self._models[0].model_name, text, phase="read") from error
+            raise ModelTimeoutError(
+                self._models[0].model_name,
+                f"the stream was silent for {silent_s} s; see model_settings['timeout']",
+                phase="read",
+            ) from error
         finally:
             self._timer.cancel()
             current_timeout.reset(token)
