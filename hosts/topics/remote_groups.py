@@ -119,8 +119,7 @@ class DelegatedConsumer(GroupConsumer):
     def __init__(
         self, host: GroupContext, which: ConsumerGroupId, state: State, passed: int
     ) -> None:
-        group = host.background.group
-        process = Process(group, host.process.loop, CrashIsolation())
+        process = Process(host.background.group, host.process.loop, CrashIsolation())
         super().__init__(host._replace(process=process), *which)
         now = self._now()
         self._state = state

@@ -239,9 +239,8 @@ class UnsequencedMessages:
         strand = self.strands.get(name)
         if strand is None:
             return
-        key = rows.key_of(rows.STRAND, name)
         mark = strand.placed or None
-        await self._background.advance(key, mark, self._steps(strand))
+        await self._background.advance(rows.key_of(rows.STRAND, name), mark, self._steps(strand))
         replica = self._request_handler().plane.replica
         over = [number for number in strand.stored if number <= strand.placed]
         for number in over[:ROUND_STEPS]:
