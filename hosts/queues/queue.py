@@ -269,10 +269,9 @@ class Queue(Generic[V]):
     ) -> Sequence[bytes]:
         """Upload the large values of a put, and wait for those of earlier puts."""
         flow = (JOBS_PUT, self.name)
-        timeout = change.get("timeout")
         retry = change.get("retry")
         stored, change["timeout"] = await self._transport.large.store(
-            flow, [options.key], values, VALUE_BYTES_MAX, timeout, retry
+            flow, [options.key], values, VALUE_BYTES_MAX, change.get("timeout"), retry
         )
         return stored
 

@@ -95,8 +95,7 @@ class Writes:
 
     async def deliver(self, left_s: float, queue: str, jobs: Sequence[NewJob]) -> None:
         """Move jobs from the outbox into the queue, as far as it has room."""
-        command = job_commands.deliver(queue, self._now_ms(), jobs)
-        await self._propose(left_s, command)
+        await self._propose(left_s, job_commands.deliver(queue, self._now_ms(), jobs))
 
     async def exchange(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
