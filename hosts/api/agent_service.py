@@ -148,11 +148,10 @@ class AgentService:
             # A failing constructor also fails the start.
             starting = starting or (known is not None and known.cls.__init__ is not object.__init__)
         await self._topics.declared.wait(until)
-        memory_mb = None if known is None else known.cls.memory_mb
         demand = requirements.demand(
             kind,
             version,
-            memory_mb=memory_mb,
+            memory_mb=known and known.cls.memory_mb,
             resources=start["resources"],
             hints=start["hints"],
             needs=start["needs"],

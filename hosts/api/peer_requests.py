@@ -116,8 +116,7 @@ class AgentRpc(TaskOwner):
 
     async def _described(self, name: str, epoch: int) -> dict[str, Any] | None:
         await self._hear_of(name, epoch)
-        here = self.parts.activations.live
-        activation = here.get(name)
+        activation = self.parts.activations.live.get(name)
         shown: dict[str, Any]
         if activation is not None:
             shown = activation.describe()
@@ -305,8 +304,7 @@ class AgentRpc(TaskOwner):
         return moved
 
     def _on_drain(self, peer: str, args: list[Any], reply: Reply) -> None:
-        until = self._now() + int(args[0]) / 1000
-        self._answer(self.drainer.run(until), reply)
+        self._answer(self.drainer.run(self._now() + int(args[0]) / 1000), reply)
 
 
 async def _value_of(state: Any, key: str) -> Any:
