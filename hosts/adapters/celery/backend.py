@@ -340,8 +340,7 @@ class Backend(BackendBase):
         ids = job_ids.set(f"chord:{ended.revision}:{n}" for n in itertools.count())
         callback: Any = maybe_signature(request.chord, app=self.app)
         try:
-            values = self._header_values(request.group, chord, ended.version)
-            self.send_callback(callback, values)
+            self.send_callback(callback, self._header_values(request.group, chord, ended.version))
         except Exception as error:
             log.exception("chord %r failed", request.group)
             failure = error
@@ -413,10 +412,9 @@ class _Changes:
         return []
 
     async def _begin(self) -> list[tuple[str, Any]]:
-        kv = self._link.kv
         keys = list(self._keys)
         # This reads the first key without the longer keys that start with it, and gives a cursor.
-        page = await kv.range(keys[0], after=f"{keys[0]}\x01", limit=1, reverse=True)
+        page = await self._link.kv.range(keys[0], after=f"{keys[0]}\x01", limit=1, reverse=True)
         others = await self._link.rows.values(keys[1:]) if keys[1:] else {}
         self._watch = self._link.watch(keys, page.cursor)
         return [*((row.key, row.value) for row in page), *others.items()]
