@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Generator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable
+from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
@@ -121,15 +121,6 @@ class _Place:
 
 
 _place: ContextVar[_Place] = ContextVar("quorate_ai_place")
-
-
-@contextmanager
-def _at(place: _Place) -> Generator[None]:
-    token = _place.set(place)
-    try:
-        yield
-    finally:
-        _place.reset(token)
 
 
 def is_recorded(what: str) -> bool:
@@ -375,7 +366,7 @@ class Durability(KeyedDurability):
     ) -> Any:
         outer = _place.get()
         name = outer.next(f"{call.tool_name}/{call.tool_call_id}").removesuffix("/1")
-        with _at(_Place(name, observer=outer.observer, call=call)):
+        with _place.set(_Place(name, observer=outer.observer, call=call)):
             try:
                 return await super().wrap_tool_execute(ctx, call=call, **more)
             except Exception as error:
@@ -440,7 +431,7 @@ class DurableAgent[D, R](WrapperAgent[D, R]):
         with (
             run.section(self._label) as name,
             engine.replay_scope(),
-            _at(place(name, sees_events=self._stream, limits_wait=self._limits_wait)),
+            _place.set(place(name, sees_events=self._stream, limits_wait=self._limits_wait)),
         ):
             unique = f"{run.id}*{name}" + (f"*{run.generation}" if run.generation else "")
             key = blake2b(unique.encode(), digest_size=16).hexdigest()

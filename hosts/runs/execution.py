@@ -113,11 +113,8 @@ class RunExecution:
         self._unfinished = ""
         self._error: BaseException | None = None
         """What the body has raised."""
-        outside = current_turn.set(None)
-        try:
+        with current_turn.set(None):
             self._task = start_task(self._context.loop, self._live(), name=f"run {self.id}")
-        finally:
-            current_turn.reset(outside)
 
     async def _live(self) -> None:
         belong_to(self.activation)

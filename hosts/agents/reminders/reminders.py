@@ -211,13 +211,9 @@ async def fire(turn: Turn, agent: AgentHooks, fired: Fired, data: Any, brought: 
     """Call `on_reminder` with the request ID of this firing and the trace context `brought`."""
     holder = turn.activation
     id_ = fitting_id(f"{holder.name}/{holder.life}/{fired.id}/{round(fired.due * 1000)}")
-    token = current_firing.set(fired)
-    try:
-        with working(holder, "on_reminder", brought, id_):
-            turn.advance(RUNNING)
-            await agent.on_reminder(fired.id, data)
-    finally:
-        current_firing.reset(token)
+    with current_firing.set(fired), working(holder, "on_reminder", brought, id_):
+        turn.advance(RUNNING)
+        await agent.on_reminder(fired.id, data)
 
 
 def _mark(marks: list[Mark], mark: Mark) -> None:
