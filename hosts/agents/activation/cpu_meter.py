@@ -7,19 +7,18 @@ from __future__ import annotations
 
 import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator
+from dataclasses import dataclass
 from typing import Any
 
 BeforeResume = Callable[[float], Awaitable[None]] | None
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class CpuMeter:
     """The cumulative event loop time of one agent, in `used_s`."""
 
-    __slots__ = ("_now", "used_s")
-
-    def __init__(self, now: Callable[[], float]) -> None:
-        self._now = now
-        self.used_s = 0.0
+    _now: Callable[[], float]
+    used_s: float = 0.0
 
     @types.coroutine
     def drive[T](

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Collection, Coroutine, Iterable
 from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from quorate.core.calls.retry import Backoff
@@ -247,16 +248,18 @@ class Crashes:
         self.isolation.stop()
 
 
+@dataclass(eq=False, repr=False)
 class Guard:
     """One piece of suspect work. Each attempt calls `admit`, `start`, and `pause` or `finish`."""
 
-    def __init__(self, crashes: Crashes, activation: Activation, key: str, what: str) -> None:
-        self._crashes = crashes
-        self._activation = activation
-        self._key = key
-        self._what = what
-        self._group = crashes.context.group
-        self._crashes_max = activation.cls.cls.crashes_max
+    _crashes: Crashes
+    _activation: Activation
+    _key: str
+    _what: str
+
+    def __post_init__(self) -> None:
+        self._group = self._crashes.context.group
+        self._crashes_max = self._activation.cls.cls.crashes_max
         self.kind = "agent"
         """Suspects of different kinds do not run together."""
         self.is_admitted = False

@@ -130,15 +130,17 @@ class Ask(Protocol):
     ) -> AskHandle: ...
 
 
+@dataclass(eq=False, repr=False)
 class AskRetry:
     """One call, across all its attempts."""
 
-    def __init__(self, target: str, method: str, sent: Named, future: asyncio.Future[Any]) -> None:
-        self.target = target
-        self.method = method
-        self.id: str = sent.get("request_id", "")
-        self.options = sent
-        self.future: asyncio.Future[Any] | None = future
+    target: str
+    method: str
+    options: Named
+    future: asyncio.Future[Any] | None
+
+    def __post_init__(self) -> None:
+        self.id: str = self.options.get("request_id", "")
         self.sent: AskHandle | None = None
         """The latest attempt."""
         self.task: asyncio.Task[None] | None = None

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.system.tasks import resolve
@@ -24,15 +25,13 @@ FORWARDED_TIMEOUT_S: Final = 25.0
 wait for the flush must not expire meanwhile."""
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class _Flush:
-    __slots__ = ("answers", "hops", "waiter")
-
-    def __init__(self, waiter: asyncio.Future[bool]) -> None:
-        self.waiter = waiter
-        self.answers: set[int] = set()
-        """The hop numbers that have answered. The first host is 0."""
-        self.hops = -1
-        """The hop number of the last host on the route, or -1 while it is unknown."""
+    waiter: asyncio.Future[bool]
+    answers: set[int] = field(default_factory=set)
+    """The hop numbers that have answered. The first host is 0."""
+    hops: int = -1
+    """The hop number of the last host on the route, or -1 while it is unknown."""
 
 
 class Flushes:

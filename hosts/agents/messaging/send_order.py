@@ -9,26 +9,25 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from dataclasses import dataclass
 
 from quorate.hosts.agents.model.message import Message
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class Route:
     """The destination of this host's messages to one agent, and what is still unconfirmed."""
 
-    __slots__ = ("asks", "confirmed_id", "has_tells", "host", "last_agent_id", "used_at")
-
-    def __init__(self, host: str) -> None:
-        self.host = host
-        self.asks = 0
-        """The number of unanswered asks."""
-        self.has_tells = False
-        """Only a flush confirms tells. A later ask may have overtaken them in the mailbox."""
-        self.used_at = 0.0
-        self.last_agent_id = 0
-        """The number of the last message that an agent sent along it."""
-        self.confirmed_id = 0
-        """The messages up to this number are known to have arrived."""
+    host: str
+    asks: int = 0
+    """The number of unanswered asks."""
+    has_tells: bool = False
+    """Only a flush confirms tells. A later ask may have overtaken them in the mailbox."""
+    used_at: float = 0.0
+    last_agent_id: int = 0
+    """The number of the last message that an agent sent along it."""
+    confirmed_id: int = 0
+    """The messages up to this number are known to have arrived."""
 
     @property
     def quiet(self) -> bool:

@@ -11,6 +11,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Iterable
 from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from quorate.consistency.store.session import Session
@@ -39,16 +40,14 @@ PREFIX: Final = "owner/"
 """The prefix of the rows, attached to the leases, that describe each owner."""
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class _Holding:
     """The lease and the description of one owner."""
 
-    __slots__ = ("granting", "lease", "links", "text")
-
-    def __init__(self, text: str) -> None:
-        self.text = text
-        self.lease: Lease | None = None
-        self.granting: asyncio.Task[Lease] | None = None
-        self.links: dict[str, asyncio.Task[None]] = {}
+    text: str
+    lease: Lease | None = None
+    granting: asyncio.Task[Lease] | None = None
+    links: dict[str, asyncio.Task[None]] = field(default_factory=dict)
 
 
 class OwnerLeases(TaskOwner[GroupTransport]):

@@ -8,10 +8,11 @@ writes continue, because each is a single step.
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.errors import Timeout
-from quorate.core.system.clock import NO_TIMER
+from quorate.core.system.clock import NO_TIMER, Timer
 from quorate.core.system.tasks import resolve
 
 if TYPE_CHECKING:
@@ -20,20 +21,18 @@ if TYPE_CHECKING:
 HOLD_MAX_S: Final = 2.0
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class BackupBarrier:
     """The gate for the strong commits of one host."""
 
-    __slots__ = ("_by", "_context", "_ended", "_inside", "_quiet", "_timer")
-
-    def __init__(self, context: AgentContext) -> None:
-        self._context = context
-        self._inside = 0
-        """The number of strong commits in flight."""
-        self._by = 0
-        """The ID of the requester, or 0 if there is no pause."""
-        self._ended: asyncio.Future[None] | None = None
-        self._quiet: asyncio.Future[None] | None = None
-        self._timer = NO_TIMER
+    _context: AgentContext
+    _inside: int = 0
+    """The number of strong commits in flight."""
+    _by: int = 0
+    """The ID of the requester, or 0 if there is no pause."""
+    _ended: asyncio.Future[None] | None = None
+    _quiet: asyncio.Future[None] | None = None
+    _timer: Timer = NO_TIMER
 
     async def enter(self, until: float) -> None:
         """Wait before a strong commit. Raises `Timeout` if the pause lasts beyond `until`."""

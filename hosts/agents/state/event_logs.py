@@ -223,14 +223,14 @@ class ActivationStrand:
         return replica.read(STORE, self._keys.event(self.name, number)) is not None
 
 
+@dataclass(eq=False, repr=False)
 class StrongRecords:
     """The strong strand. Its events are strong records that the turn's fenced commit writes."""
 
-    def __init__(self, progress: Progress, storage: AgentLogStorage, keys: Keys) -> None:
-        self._progress = progress
-        self._storage = storage
-        self._keys = keys
-        self.batches = 0
+    _progress: Progress
+    _storage: AgentLogStorage
+    _keys: Keys
+    batches: int = 0
 
     def _value(self, key: str) -> Any:
         buffer = self._storage.turns.mine()

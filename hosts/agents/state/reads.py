@@ -6,6 +6,7 @@ import heapq
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
+from dataclasses import dataclass
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
@@ -331,15 +332,13 @@ MORE_KEYS: Final = 64
 """The number of extra keys to fetch, because some are internal."""
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class StateListing:
     """Lists the keys of one activation."""
 
-    __slots__ = ("_listing", "_progress", "_reads")
-
-    def __init__(self, progress: Progress, listing: Listing, reads: StateReads) -> None:
-        self._progress = progress
-        self._listing = listing
-        self._reads = reads
+    _progress: Progress
+    _listing: Listing
+    _reads: StateReads
 
     async def keys(
         self,

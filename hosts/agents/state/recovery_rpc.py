@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.consistency.merkle.ports import START, Place
@@ -46,15 +47,13 @@ KEYS_MAX: Final = 1_000_000
 """The maximum number of keys of one agent from one member."""
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class _PendingRequest:
-    __slots__ = ("after", "done", "rows", "scope", "until")
-
-    def __init__(self, scope: str, until: float, done: asyncio.Future[list[Any]]) -> None:
-        self.scope = scope
-        self.until = until
-        self.done = done
-        self.after = ""
-        self.rows: list[Any] = []
+    scope: str
+    until: float
+    done: asyncio.Future[list[Any]]
+    after: str = ""
+    rows: list[Any] = field(default_factory=list)
 
 
 class RecoveryRpc:

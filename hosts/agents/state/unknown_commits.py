@@ -9,6 +9,7 @@ step. None is applied twice, because its marker is written with it.
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass, field
 from typing import Final
 
 from quorate.core.errors import Fenced, NotCommitted, QuorateError, Refused
@@ -20,16 +21,14 @@ TRY_S: Final = 2.0
 PAUSE_S: Final = 0.02
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class CommitResolver:
     """Resolves the commits of one activation."""
 
-    __slots__ = ("_one", "_progress", "rebound", "redone")
-
-    def __init__(self, progress: Progress) -> None:
-        self._progress = progress
-        self._one = asyncio.Lock()
-        self.rebound = 0
-        self.redone = 0
+    _progress: Progress
+    _one: asyncio.Lock = field(default_factory=asyncio.Lock)
+    rebound: int = 0
+    redone: int = 0
 
     async def settle(self, until: float) -> None:
         """Resolve every pending commit.
