@@ -7,6 +7,7 @@ import math
 import re
 from collections.abc import Iterable
 from contextlib import suppress
+from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
@@ -116,13 +117,13 @@ def _check_time(name: str, given: object) -> None:
         raise UsageError(f"{name}= must be a Unix timestamp in seconds, not {given!r:.60}")
 
 
+@dataclass(eq=False, repr=False)
 class Listing:
     """Reads the pages of one query."""
 
-    def __init__(self, group: Group, index: RunIndex, query: Query) -> None:
-        self._group = group
-        self._index = index
-        self._query = query
+    _group: Group
+    _index: RunIndex
+    _query: Query
 
     async def read(self, cursor: str, limit: int) -> Page[Run[Any]]:
         """Read the page after `cursor`, and ask the hosts where its open runs stand."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextvars import Context, copy_context
+from dataclasses import dataclass, field
 from typing import Any
 
 from quorate.hosts.runs.replay import asyncio_patch
@@ -37,6 +38,7 @@ class ReadyCallback:
             asyncio.get_running_loop().call_exception_handler(about)
 
 
+@dataclass(eq=False, repr=False)
 class LoopPatch:
     """Methods and a task factory that can replace those of a loop, along with `asyncio_patch`.
 
@@ -46,16 +48,13 @@ class LoopPatch:
         create_task: The task factory.
     """
 
-    def __init__(
-        self, loop: asyncio.AbstractEventLoop, methods: dict[str, Any], create_task: Any
-    ) -> None:
-        self._loop = loop
-        self._methods = methods
-        self._create_task = create_task
-        self._shadowed: dict[str, Any] = {}
-        self.installed = False
-        self.factory: Any = None
-        """The task factory that the loop had before."""
+    _loop: asyncio.AbstractEventLoop
+    _methods: dict[str, Any]
+    _create_task: Any
+    _shadowed: dict[str, Any] = field(default_factory=dict)
+    installed: bool = False
+    factory: Any = None
+    """The task factory that the loop had before."""
 
     def install(self) -> None:
         loop = self._loop

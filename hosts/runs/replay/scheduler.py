@@ -11,6 +11,7 @@ import asyncio
 import sys
 from collections.abc import Callable, Coroutine
 from contextvars import Context, ContextVar, copy_context
+from dataclasses import dataclass
 from functools import partial
 from itertools import chain, islice
 from types import FrameType
@@ -71,6 +72,7 @@ def outside_context() -> Context:
     return context
 
 
+@dataclass(eq=False, repr=False)
 class BodyScheduler:
     """The tasks and callbacks of one execution of a body.
 
@@ -82,14 +84,12 @@ class BodyScheduler:
             the seconds, whether it is a sleep, and the callback, and returns the handle.
     """
 
-    def __init__(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        now: Callable[[], float],
-        on_io: Callable[[], None],
-        on_timer: Callable[[float, bool, Callable[[], object]], Request],
-    ) -> None:
-        self.now = now
+    _loop: asyncio.AbstractEventLoop
+    now: Callable[[], float]
+    _on_io: Callable[[], None]
+    _on_timer: Callable[[float, bool, Callable[[], object]], Request]
+
+    def __post_init__(self) -> None:
         self.inside = self.closed = False
         self.current: BodyTask | None = None
         self.starting: BodyTask | None = None
@@ -99,9 +99,6 @@ class BodyScheduler:
         self.io_s = 0.0
         """How long tasks have waited for real I/O. The body resets it."""
         self.on_task_error: Callable[[BodyTask, BaseException], None] = lambda strand, error: None
-        self._loop = loop
-        self._on_io = on_io
-        self._on_timer = on_timer
         self._ready: list[ReadyCallback] = []
         self._rounds = self._created = 0
         self._held: list[asyncio.Future[None]] = []
@@ -120,7 +117,7 @@ class BodyScheduler:
             "call_at": self._call_at,
             "create_future": self._create_future,
         }
-        self._hooks = LoopPatch(loop, methods, self._create_task)
+        self._hooks = LoopPatch(self._loop, methods, self._create_task)
 
     # --- running ----------------------------------------------------------------------------------
 

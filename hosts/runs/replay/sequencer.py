@@ -12,6 +12,7 @@ import math
 import sys
 from collections.abc import Callable, Coroutine, Mapping
 from contextvars import Context
+from dataclasses import dataclass
 from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded
@@ -45,6 +46,7 @@ def _wait_key(kind: Kind, message: str, previous_step: str) -> str:
     return f"{kind} {message} {previous_step}"
 
 
+@dataclass(eq=False, repr=False)
 class Sequencer:
     """Drives one execution of a body.
 
@@ -56,23 +58,17 @@ class Sequencer:
         executor: Without one, the execution ends when the replay is over.
     """
 
-    def __init__(
-        self,
-        history: History,
-        version: int,
-        code: int,
-        now: Callable[[], float],
-        executor: Executor | None,
-    ) -> None:
+    _history: History
+    _version: int
+    _code: int
+    _now: Callable[[], float]
+    _executor: Executor | None
+
+    def __post_init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._history = history
-        self._executor = executor
-        self._now = now
-        self._version = version
-        self._code = code
         self.failures = TaskFailures()
-        self.scheduler = BodyScheduler(self._loop, now, self.wake, self._timer)
-        history.is_other_task = self.scheduler.is_other_task
+        self.scheduler = BodyScheduler(self._loop, self._now, self.wake, self._timer)
+        self._history.is_other_task = self.scheduler.is_other_task
         self.outcome: asyncio.Future[Outcome] = self._loop.create_future()
         self.marks: dict[str, bytes | None] = {}
         """Rows that must be written, or with None erased, before new work starts."""
@@ -92,7 +88,7 @@ class Sequencer:
         """Whether the body has received its cancellation."""
         self.last_timeout = 0
         """The row of the last asyncio timeout that fired."""
-        self.moved_at = now()
+        self.moved_at = self._now()
         """When the body last got a result, or went on after real I/O."""
         self._main: BodyTask
         self._new: dict[Request, None] = {}
@@ -110,7 +106,7 @@ class Sequencer:
         self._cancellation: Request | None = None
         self._stalled_at: float | None = None
         self._wake_timer = NO_TIMER
-        self._max_wait = ReplayTimeout(history, is_bounded=executor is None)
+        self._max_wait = ReplayTimeout(self._history, is_bounded=self._executor is None)
         self._scheduled = self._has_unrecorded_timeout = False
         self._last: Outcome | None = None
         """The outcome of a cancelled main task, while other tasks still clean up."""
