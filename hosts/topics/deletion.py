@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import Final
 
 from quorate.core.calls.retry import OutcomeTracker
@@ -27,23 +28,18 @@ REMEMBERED_MS: Final = 7 * 24 * 3600 * 1000
 _REMOVED: Final = (rows.NEWEST_GROUP, rows.MISSED, rows.PATTERN, rows.IDLE, rows.DEAD, rows.OPTION)
 
 
+@dataclass(eq=False, repr=False)
 class Deleter:
     """Purges and deletes topics for the callers on one host."""
 
-    def __init__(
-        self,
-        background: BackgroundWork,
-        logs: Logs,
-        unsequenced: UnsequencedMessages,
-        declared: PendingDeclarations,
-        retention: Retention,
-    ) -> None:
-        self._background = background
-        self._logs = logs
-        self._unsequenced = unsequenced
-        self._declared = declared
-        self._retention = retention
-        self._group = background.group
+    _background: BackgroundWork
+    _logs: Logs
+    _unsequenced: UnsequencedMessages
+    _declared: PendingDeclarations
+    _retention: Retention
+
+    def __post_init__(self) -> None:
+        self._group = self._background.group
 
     async def purge(self, topic: str, timeout: float | None) -> int:
         """See `Topic.purge`."""

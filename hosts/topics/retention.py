@@ -12,6 +12,7 @@ import asyncio
 import math
 from bisect import bisect_right
 from collections import Counter
+from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final, cast
 
@@ -36,18 +37,18 @@ _KEY: Final = attrgetter("key")
 _SIZE: Final = attrgetter("size_bytes")
 
 
+@dataclass(eq=False, repr=False)
 class Retention:
     """Enforces the retention limits while this host leads."""
 
-    def __init__(
-        self, background: BackgroundWork, logs: Logs, router: Router, backlogs: Backlogs
-    ) -> None:
-        self._background = background
-        self._logs = logs
-        self._router = router
-        self._backlogs = backlogs
+    _background: BackgroundWork
+    _logs: Logs
+    _router: Router
+    _backlogs: Backlogs
+
+    def __post_init__(self) -> None:
         self._grown_bytes: Counter[str] = Counter()
-        self._group = background.group
+        self._group = self._background.group
         self._trimming = asyncio.Semaphore(TOPICS_AT_ONCE)
 
     def check_later(self, topic: str) -> None:

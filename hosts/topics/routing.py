@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
+from dataclasses import dataclass
 from itertools import islice, takewhile
 from typing import Any, Final
 
@@ -43,21 +44,17 @@ LINES_KNOWN_MAX: Final = 100_000
 TOPICS_KNOWN_MAX: Final = 10_000
 
 
+@dataclass(eq=False, repr=False)
 class Router:
     """Routes messages while this host leads. `start(kind, name)` starts an agent if necessary."""
 
-    def __init__(
-        self,
-        background: BackgroundWork,
-        logs: Logs,
-        start: Callable[[str, str], Awaitable[object]],
-        give_up: Callable[[Row, str, Exception], None],
-    ) -> None:
-        self._background = background
-        self._logs = logs
-        self._start = start
-        self._give_up = give_up
-        self._group = background.group
+    _background: BackgroundWork
+    _logs: Logs
+    _start: Callable[[str, str], Awaitable[object]]
+    _give_up: Callable[[Row, str, Exception], None]
+
+    def __post_init__(self) -> None:
+        self._group = self._background.group
         self._handlers: dict[str, SubjectIndex[tuple[int, Handler]]] = {}
         """By topic, each with the position after which it gets messages."""
         self._passed: dict[str, int] = {}
