@@ -13,6 +13,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -56,6 +57,7 @@ class Process(Protocol):
     ) -> object: ...
 
 
+@dataclass(eq=False, repr=False)
 class JobFetcher:
     """The workers of one process that take jobs of one stage on the same terms.
 
@@ -68,19 +70,13 @@ class JobFetcher:
         capacity: A limit that this fetcher shares with others. Jobs beyond it are handed back.
     """
 
-    def __init__(
-        self,
-        workers: Process,
-        queue: str,
-        terms: Take,
-        on_idle: Callable[[], object],
-        capacity: Capacity | None,
-    ) -> None:
-        self._capacity = capacity
-        self._workers = workers
-        self._queue = queue
-        self._terms = terms
-        self._on_idle = on_idle
+    _workers: Process
+    _queue: str
+    _terms: Take
+    _on_idle: Callable[[], object]
+    _capacity: Capacity | None
+
+    def __post_init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[asyncio.Future[View | None], object] = {}
         """With a capacity, each value is the task that waits."""
@@ -96,7 +92,7 @@ class JobFetcher:
         self._head_start_until = 0.0
         self._rejoin(None)
         self._renew_waiter()
-        self._task = start_task(self._loop, self._run(), name=f"queue {queue}")
+        self._task = start_task(self._loop, self._run(), name=f"queue {self._queue}")
         self._task.add_done_callback(self._end)  # in case it is cancelled before it starts
 
     async def next(self) -> View | None:

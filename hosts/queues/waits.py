@@ -47,24 +47,20 @@ class _Turn:
         self.timer = NO_TIMER
 
 
+@dataclass(eq=False, repr=False)
 class Waits:
     """The waiting callers of one host.
 
     `offered` is `Jobs.offered`, and `is_up` says whether this host can reach another.
     """
 
-    def __init__(
-        self,
-        group: Group,
-        writes: Writes,
-        offered: Callable[[str, Waiter], list[View]],
-        is_up: Callable[[str], bool],
-    ) -> None:
-        self._group = group
-        self._writes = writes
-        self._offered = offered
-        self._is_up = is_up
-        self._ends = Signal(group.own_loop.create_future)
+    _group: Group
+    _writes: Writes
+    _offered: Callable[[str, Waiter], list[View]]
+    _is_up: Callable[[str], bool]
+
+    def __post_init__(self) -> None:
+        self._ends = Signal(self._group.own_loop.create_future)
         self._turns: dict[str, dict[_Turn, None]] = {}
         self._next: set[_Turn] = set()
         """The turns that one of the next entries may bring."""
