@@ -14,6 +14,7 @@ import math
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
@@ -383,15 +384,13 @@ class Backend(BackendBase):
         return list(values.values()) if nested is None else value_of(nested)
 
 
+@dataclass(eq=False, repr=False)
 class _Changes:
     """Reads the values of some keys, unless it is given a watch, and then each change to them."""
 
-    def __init__(
-        self, link: Link, keys: dict[str, Any], watch: quorate.Watch | None = None
-    ) -> None:
-        self._link = link
-        self._keys = keys
-        self._watch = watch
+    _link: Link
+    _keys: dict[str, Any]
+    _watch: quorate.Watch | None = None
 
     def next(self, wait_s: float) -> list[tuple[str, Any]]:
         """Return the next keys with their values, or nothing after `wait_s`."""

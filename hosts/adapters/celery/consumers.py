@@ -15,6 +15,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple
 
@@ -115,22 +116,17 @@ class Inbox:
             self.put(error)
 
 
+@dataclass(eq=False, repr=False)
 class JobConsumer:
     """Holds one queue's jobs within its channel's capacity. Call its methods on the loop."""
 
-    def __init__(
-        self,
-        link: Link,
-        queue: quorate.Queue[Any],
-        inbox: Inbox,
-        tag: str,
-        cap: broker_api.Capacity,
-    ) -> None:
-        self._capacity = cap
-        self._link = link
-        self._queue = queue
-        self._inbox = inbox
-        self._tag = tag
+    _link: Link
+    _queue: quorate.Queue[Any]
+    _inbox: Inbox
+    _tag: str
+    _capacity: broker_api.Capacity
+
+    def __post_init__(self) -> None:
         self._workers: dict[asyncio.Task[None], int] = {}
         """The `work` calls that take jobs, with their concurrency."""
         self._held: set[asyncio.Future[Verdict]] = set()
