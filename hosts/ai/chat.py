@@ -49,6 +49,7 @@ from quorate.hosts.ai.conversation import (
     Conversation,
     Entry,
     Event,
+    count_lines,
     exchange,
     fitting,
     messages_of,
@@ -517,7 +518,7 @@ class Chat(Agent):
         self, run: str, text: str, chars: int, files_bytes: int
     ) -> tuple[list[str], int]:
         if not self.keep_state:
-            group = self._activation.host.context.group
+            group = self._activation.group
             await PATIENT.call(purge_runs_on_death, group, self._activation.record)
         await self._check_fits(chars, files_bytes)
         line = await self._line()
@@ -581,7 +582,7 @@ class Chat(Agent):
             Unavailable: The chat cannot be reached.
         """
         if await self._line():  # the caller may have seen a run end before this host did
-            await PATIENT.call(self._activation.host.context.group.read_point, "linearizable", None)
+            await PATIENT.call(self._activation.group.read_point, "linearizable", None)
         return await self._line()
 
     @shared
@@ -595,7 +596,7 @@ class Chat(Agent):
             Unavailable: The chat cannot be reached.
         """
         events = await self.state.events(LOG, consistency="strong").version(level="linearizable")
-        machine = self._activation.host.context.group.machine
+        machine = self._activation.group.machine
         # An answer that ended early stays in the stored queue, and a retry changes its run's row.
         rows = [machine.kv_get(run, RUNS) for run, *_ in await self.state.get(LINE, default=[])]
         runs = [row.key if self._is_open(row.key) else row.mod_revision for row in rows if row]
@@ -723,7 +724,7 @@ class Chat(Agent):
         conversation = await self._transcript.read()
         number, _, place = self._find(conversation, key)
         version = await self._append({"cut": number - 1})
-        machine = self._activation.host.context.group.machine
+        machine = self._activation.group.machine
 
         def started(id_: str) -> int:
             return record.create_revision if (record := machine.kv_get(id_, RUNS)) else 0
@@ -933,7 +934,7 @@ class Chat(Agent):
         if await self._append(cut) != after.version or may_replay:
             return 0
         await self._room.compact(after, count)
-        return sum(len(entry.lines) for entry in after.entries[:count])
+        return count_lines(after.entries[:count])
 
     async def _erase_runs(self, before: list[Entry], after: list[Entry]) -> None:
         """Empty the runs of all answers but those that the conversation still has in full."""
@@ -995,7 +996,7 @@ class Chat(Agent):
         """
         if (turn := current_turn.get()) is None or not turn.shared:
             raise UsageError("call delete() through a proxy, or as self.me.tell.delete_chat()")
-        group = self._activation.host.context.group
+        group = self._activation.group
         runs = self._services.all_runs
         is_erased = False
 
@@ -1032,7 +1033,7 @@ class Chat(Agent):
             return {"request_id": fitting_id(request_id.get()), "retry": AGAIN, "timeout": CALL_S}
 
         async def start() -> int:
-            record = self._activation.host.context.group.machine.agent(self.name)
+            record = self._activation.group.machine.agent(self.name)
             kin = [one.partition(":") for one in (record.owners if record else ())]
             owners = [int(who) if kind == "lease" else who for kind, _, who in kin]
             args = {**self.args, **(await self._transcript.read()).settings}

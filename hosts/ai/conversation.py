@@ -86,6 +86,10 @@ class Entry(NamedTuple):
         return self.calls >= draft.calls if draft.calls else draft.questions[0] in self.questions
 
 
+def count_lines(entries: Sequence[Entry]) -> int:
+    return sum(len(entry.lines) for entry in entries)
+
+
 def exchange(messages: Sequence[ModelMessage]) -> Event:
     """Return the event for a question and its answer.
 
@@ -305,7 +309,7 @@ class Conversation:
         return {
             "version": self.version,
             "kept": kept,
-            "forgotten": self.forgotten + sum(len(entry.lines) for entry in self.entries[:forget]),
+            "forgotten": self.forgotten + count_lines(self.entries[:forget]),
             "settings": self.settings,
         }
 
@@ -384,7 +388,7 @@ class Conversation:
         Returns:
             Its number, its ID and the position of its entry.
         """
-        number = self.forgotten + 1 + sum(len(entry.lines) for entry in self.entries)
+        number = self.forgotten + 1 + count_lines(self.entries)
         for place, entry in reversed(list(enumerate(self.entries))):
             number -= len(entry.lines)
             for index, question_id in reversed(entry.questions):
@@ -445,7 +449,7 @@ class Conversation:
         return "\n".join([f"earlier: {summary}", *spoken] if summary else spoken)
 
     def note(self, covers: int, summary: str) -> Event:
-        count = self.forgotten + sum(len(entry.lines) for entry in self.entries[:covers])
+        count = self.forgotten + count_lines(self.entries[:covers])
         how = f"as this summary: {summary}" if summary else "no more."
         text = f"The model gets messages 1 to {count} {how}"
         return {"note": text, "covers": covers, "summary": summary}

@@ -135,7 +135,7 @@ class Delegation:
     def __init__(self, activation: Activation, on_asked: Callable[[], Awaitable[None]]) -> None:
         self._activation = activation
         self._on_asked = on_asked
-        self._group = activation.host.context.group
+        self._group = activation.group
         self._runs = activation.host.services.all_runs
         self._agents = activation.host.services.agents
         self._name = activation.name

@@ -31,7 +31,7 @@ class PageMessages:
 
     def __init__(self, activation: Activation) -> None:
         self._state = activation.state
-        self._group = activation.host.context.group
+        self._group = activation.group
 
     async def get(self, run: str) -> Any:
         """Return the message of an answer, or None if no browser has asked for it."""

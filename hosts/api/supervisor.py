@@ -116,7 +116,7 @@ class Keeper(Agent):
 
     @property
     def _group(self) -> Group:
-        return self._activation.host.context.group
+        return self._activation.group
 
     def _is_lost(self, name: str) -> bool:
         record = self._mine(name)

@@ -48,7 +48,7 @@ def steps_to_undo(journal: Journal, asked: Mapping[str, StepCall]) -> list[str]:
 
 def _children_to_undo(activation: Activation, work: StepRunner) -> dict[str, StepCall]:
     """Return an undo for each attached child with a failed undo, so that the parent shows it."""
-    group = activation.host.context.group
+    group = activation.group
     journal = work.children.journal
 
     async def undo(link: Link, child: RunHandleService) -> None:

@@ -78,7 +78,7 @@ class RecordedAsk:
             self._scope.link_soon(self._name, self._link)
             return sent
         journal = children.journal
-        failures = children.activation.host.context.group.failures
+        failures = children.activation.group.failures
 
         async def settle() -> bool:
             assert sent.future is not None

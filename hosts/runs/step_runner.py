@@ -172,11 +172,11 @@ class StepRunner:
     def __init__(self, activation: Activation, journal: Journal) -> None:
         self._activation = activation
         self._journal = journal
-        self._context = activation.host.context
-        self._now = self._context.group.clock.monotonic
-        self.pieces = RunOutput(self._context.group.machine, journal)
+        self._group = activation.group
+        self._now = self._group.clock.monotonic
+        self.pieces = RunOutput(self._group.machine, journal)
         self.children = Children(activation, journal)
-        self.doubts = DoubtfulSteps(self._context.group, journal)
+        self.doubts = DoubtfulSteps(self._group, journal)
         self._watched = activation.host.crashes.watched
         self._gate: StepGate[RunningStep, StepRunner] = activation.host.services.runs.gate
         self.has_timeout: Callable[[], bool] = lambda: False
@@ -300,11 +300,9 @@ class StepRunner:
                     break
                 if task.cancelling():  # reliable, because no user code runs in this task
                     raise asyncio.CancelledError from error
-                self._context.group.failures.attempt_failed(self.describe(job), error)
-                if retry is not None and not job.has_returned:
-                    after = after_failure(
-                        error, job.failures, retry, self._context.group.rng.random()
-                    )
+                self._group.failures.attempt_failed(self.describe(job), error)
+                if retry and not job.has_returned:
+                    after = after_failure(error, job.failures, retry, self._group.rng.random())
                     if after.wait_s is not None:
                         resume_at = self._now() + after.wait_s
                         began_ms = job.attempt_ms
@@ -335,7 +333,7 @@ class StepRunner:
         if job.has_returned and job.call.undo is not None:
             self.unstored_results[job.name] = job.result
         if job.name.startswith(UNDO) and not job.call.is_internal:  # a child logs its own undos
-            self._context.group.failures.failed("undos", f"{self.describe(job)} failed", error)
+            self._group.failures.failed("undos", f"{self.describe(job)} failed", error)
 
     def describe(self, job: RunningStep) -> str:
         """Name a step or an undo for a person."""
@@ -400,7 +398,7 @@ class StepRunner:
         )
         turn_s = self._activation.cls.cls.turn_timeout_s if stop is None else None
         limit_s = (timeout_s or turn_s) if retry else None
-        token = begin_background(self._context.group.rng, limit_s, intercept)
+        token = begin_background(self._group.rng, limit_s, intercept)
         on_loop = stop is None or needs_loop(fn, args)
         is_kept = job.call.finishes_for_undo if on_loop else undo is not None
         job.may_finish = job.call.finishes or (is_kept and stop is not None)
@@ -447,7 +445,7 @@ class StepRunner:
         return not is_exempt and self._has_safe_defaults()
 
     def _has_safe_defaults(self) -> bool:
-        return self._context.group.machine.command_version >= SAFE_DEFAULTS_VERSION
+        return self._group.machine.command_version >= SAFE_DEFAULTS_VERSION
 
     async def _limited_and_traced(
         self, job: RunningStep, id_: str, attempt: IdempotentAttempt, work: Coroutine[Any, Any, Any]
@@ -522,7 +520,9 @@ class StepRunner:
             began = False
             if not in_doubt:  # it counts as running only once its turn has begun
                 await _stoppable(job, task.cancel, self._wait_at_gate(job))
-            ended: asyncio.Future[BaseException | None] = self._context.loop.create_future()
+            ended: asyncio.Future[BaseException | None] = (
+                self._activation.host.context.loop.create_future()
+            )
             message = activation.post(work, label=f"step {name}", done=partial(resolve, ended))
             if not in_doubt:
                 job.stop = partial(resolve, ended, None)  # its turn will do nothing
@@ -539,7 +539,7 @@ class StepRunner:
                 raise error
             if job.wanted or in_doubt:
                 await asyncio.sleep(AGAIN_S)
-            space = self._context.group.space
+            space = self._group.space
             while isinstance(error, StorageFull) and space.is_full and job.wanted:
                 job.discard_row()  # a cancellation would wait behind it
                 self.release(job)
@@ -549,7 +549,7 @@ class StepRunner:
     async def _upload(self, value: bytes) -> bytes:
         """Upload the result of a turn. If the cluster is unavailable, the turn is repeated."""
         try:
-            return await self._context.group.large.upload(value)
+            return await self._group.large.upload(value)
         except Unavailable as error:
             out_of_reach[error] = self._activation.name
             raise

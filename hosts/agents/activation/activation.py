@@ -56,6 +56,7 @@ from quorate.hosts.agents.model.turn import COMMITTED, COMMITTING, Turn, current
 from quorate.hosts.user_code.failures import text_of
 
 if TYPE_CHECKING:
+    from quorate.core.group.group import Group
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.crashes import Crashes
     from quorate.hosts.agents.directory.host_lease import HostLease
@@ -213,6 +214,10 @@ class Activation:
     # --- queries ----------------------------------------------------------------------------------
 
     @property
+    def group(self) -> Group:
+        return self.host.context.group
+
+    @property
     def host_id(self) -> str:
         return self.host.context.host_id
 
@@ -236,7 +241,7 @@ class Activation:
     @property
     def is_replaced(self) -> bool:
         """Whether this host knows that another instance has taken its place, or is about to."""
-        group = self.host.context.group
+        group = self.group
         # Another thread cannot read the bindings, and neither can a host that has stopped.
         if not self._was_replaced and group.own_loop.is_current and not group.stopped:
             self._was_replaced = self._has_successor()
@@ -245,7 +250,7 @@ class Activation:
     def _has_successor(self) -> bool:
         if self.status in TAKES or self.anonymous or (self.degraded and not self.read_only):
             return False
-        record = self.host.context.group.machine.agent(self.name)
+        record = self.group.machine.agent(self.name)
         if record is None:  # the agent has stopped, and has no successor
             return False
         has_lost_lease = self.status is Status.GONE and not self.host.lease.covers(record)

@@ -36,7 +36,7 @@ class MethodAttempt(IdempotentAttempt):
     def __init__(self, activation: Activation, options: Mapping[str, Any]) -> None:
         self._activation = activation
         self._key = f"raised {options.get('request_id')}"
-        row = activation.host.context.group.machine.kv_get(self._key, RECEIPTS)
+        row = activation.group.machine.kv_get(self._key, RECEIPTS)
         self._failures: int = codec.decode_value(row.value)[1] if row else 0
         super().__init__(options.get(OWNER, ""), f"{self._key} {self._failures}")
 
@@ -60,6 +60,6 @@ class MethodAttempt(IdempotentAttempt):
     async def _count_failure(self) -> None:
         data = codec.encode_value([self.owner, self._failures + 1])
         command = commands.put(self._key, data, ns=RECEIPTS)
-        group = self._activation.host.context.group
+        group = self._activation.group
         if not self._activation.degraded:
             await unfenced(until_answered)(lambda: group.propose(command, len(data), None))
