@@ -92,6 +92,9 @@ def test_one_module_has_the_private_names():
                 own[isinstance(node.ctx, ast.Load)].add(node.attr)
             elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
                 own[0].add(node.name)
+            elif isinstance(node, ast.ClassDef):
+                fields = (one.target for one in node.body if isinstance(one, ast.AnnAssign))
+                own[0].update(map(ast.unparse, fields))
     defined, used = own
     inherited = {*dir(private_api.BackendBase), *dir(virtual.Channel)}
     foreign = (used - defined) | (defined & inherited)
