@@ -49,6 +49,7 @@ from quorate.hosts.ai.conversation import (
     Conversation,
     Entry,
     Event,
+    count_lines,
     exchange,
     fitting,
     messages_of,
@@ -339,11 +340,13 @@ class Chat(Agent):
 
     async def _answer(self, prompt: files.Prompt, deps: object, replaces: str | None) -> Reply:
         """Answer a question in its turn, and keep it in the conversation however that ends."""
-        run, question = _this_run(), ModelRequest([UserPromptPart(prompt)])
+        run = _this_run()
+        question = ModelRequest([UserPromptPart(prompt)])
         if deps is not None and self.deps_type is not None:
             deps = typed.read(deps, self.deps_type, "deps=")
         parts = files.parts_of([question])
-        chars, files_bytes = files.chars_of(prompt), sum(map(len, parts.values()))
+        chars = files.chars_of(prompt)
+        files_bytes = sum(map(len, parts.values()))
 
         page_message = await self._page_messages.get(run.id) if run.events() else None
 
@@ -371,7 +374,8 @@ class Chat(Agent):
             is_kept = (has_failed and not replaces) or run.is_cancelled()
             if is_kept and (channel := run.events()):  # not a dry run
                 deltas = (event["text"] for event in channel.items() if event["kind"] == "text")
-                text, mark = "".join(deltas), STOPPED if run.is_cancelled() else FAILED
+                text = "".join(deltas)
+                mark = STOPPED if run.is_cancelled() else FAILED
                 # A stop can still arrive, so the run's status does not tell a page the mark.
                 ending = for_page("mark", description=mark)
                 channel.add_once(f"mark/{run.retries}/{mark}", encoded(ending, "an event"))
@@ -405,7 +409,9 @@ class Chat(Agent):
     async def _ask_model(
         self, prompt: files.Prompt, deps: object, conversation: Conversation, draft: Draft
     ) -> Reply:
-        chars, event_of, usage = files.chars_of(prompt), draft.event_of, RunUsage()
+        chars = files.chars_of(prompt)
+        event_of = draft.event_of
+        usage = RunUsage()
         settings = settings_of(self, conversation.settings)
         if (body := _this_run()).retries:
             # The model may be why it failed. Other settings would change the recorded steps.
@@ -512,7 +518,7 @@ class Chat(Agent):
         self, run: str, text: str, chars: int, files_bytes: int
     ) -> tuple[list[str], int]:
         if not self.keep_state:
-            group = self._activation.host.context.group
+            group = self._activation.group
             await PATIENT.call(purge_runs_on_death, group, self._activation.record)
         await self._check_fits(chars, files_bytes)
         line = await self._line()
@@ -576,7 +582,7 @@ class Chat(Agent):
             Unavailable: The chat cannot be reached.
         """
         if await self._line():  # the caller may have seen a run end before this host did
-            await PATIENT.call(self._activation.host.context.group.read_point, "linearizable", None)
+            await PATIENT.call(self._activation.group.read_point, "linearizable", None)
         return await self._line()
 
     @shared
@@ -590,7 +596,7 @@ class Chat(Agent):
             Unavailable: The chat cannot be reached.
         """
         events = await self.state.events(LOG, consistency="strong").version(level="linearizable")
-        machine = self._activation.host.context.group.machine
+        machine = self._activation.group.machine
         # An answer that ended early stays in the stored queue, and a retry changes its run's row.
         rows = [machine.kv_get(run, RUNS) for run, *_ in await self.state.get(LINE, default=[])]
         runs = [row.key if self._is_open(row.key) else row.mod_revision for row in rows if row]
@@ -626,7 +632,8 @@ class Chat(Agent):
         Raises:
             Refused: The outcome of a tool call is unknown, so a retry could repeat its effect.
         """
-        pending, draft = await self._pending_runs(), await self.state.get(DRAFT)
+        pending = await self._pending_runs()
+        draft = await self.state.get(DRAFT)
         if run in pending or run == (await self._transcript.read()).last_run:
             return True
         if draft is None or draft[0] != run:  # a question, cut, load or fork moves it to the log
@@ -691,7 +698,8 @@ class Chat(Agent):
         async def stop() -> tuple[str, list[str]]:
             runs = pending = await self._pending_runs()
             if matches := [at for at, run in enumerate(runs) if question in (None, key_of(run))]:
-                question_id, runs = runs[matches[-1]], runs[matches[-1] :]
+                question_id = runs[matches[-1]]
+                runs = runs[matches[-1] :]
             else:
                 _, question_id, _ = self._find(await self._transcript.visible(), question)
             for run in reversed(runs):
@@ -716,7 +724,7 @@ class Chat(Agent):
         conversation = await self._transcript.read()
         number, _, place = self._find(conversation, key)
         version = await self._append({"cut": number - 1})
-        machine = self._activation.host.context.group.machine
+        machine = self._activation.group.machine
 
         def started(id_: str) -> int:
             return record.create_revision if (record := machine.kv_get(id_, RUNS)) else 0
@@ -746,7 +754,8 @@ class Chat(Agent):
         Raises:
             Unavailable: The chat cannot be reached.
         """
-        line, conversation = await self.pending(), await self._transcript.visible()
+        line = await self.pending()
+        conversation = await self._transcript.visible()
         for run, start in reversed(line):
             if key_of(run) == key:
                 return run, start == text[:SHOWN_CHARS], run == line[-1].run, False
@@ -925,7 +934,7 @@ class Chat(Agent):
         if await self._append(cut) != after.version or may_replay:
             return 0
         await self._room.compact(after, count)
-        return sum(len(entry.lines) for entry in after.entries[:count])
+        return count_lines(after.entries[:count])
 
     async def _erase_runs(self, before: list[Entry], after: list[Entry]) -> None:
         """Empty the runs of all answers but those that the conversation still has in full."""
@@ -934,7 +943,7 @@ class Chat(Agent):
 
         def is_erased(run: str, row: RunRow) -> bool:
             is_answer = run in asked or row.method in self._quorate_answers
-            return is_answer and run not in kept and row.status in OVER
+            return is_answer and run not in kept and row.is_over
 
         await self._delegation.erase_runs(is_erased)
 
@@ -987,7 +996,8 @@ class Chat(Agent):
         """
         if (turn := current_turn.get()) is None or not turn.shared:
             raise UsageError("call delete() through a proxy, or as self.me.tell.delete_chat()")
-        group, runs = self._activation.host.context.group, self._services.all_runs
+        group = self._activation.group
+        runs = self._services.all_runs
         is_erased = False
 
         async def erase() -> None:  # unless a new question has come
@@ -1023,7 +1033,7 @@ class Chat(Agent):
             return {"request_id": fitting_id(request_id.get()), "retry": AGAIN, "timeout": CALL_S}
 
         async def start() -> int:
-            record = self._activation.host.context.group.machine.agent(self.name)
+            record = self._activation.group.machine.agent(self.name)
             kin = [one.partition(":") for one in (record.owners if record else ())]
             owners = [int(who) if kind == "lease" else who for kind, _, who in kin]
             args = {**self.args, **(await self._transcript.read()).settings}

@@ -86,6 +86,10 @@ class Entry(NamedTuple):
         return self.calls >= draft.calls if draft.calls else draft.questions[0] in self.questions
 
 
+def count_lines(entries: Sequence[Entry]) -> int:
+    return sum(len(entry.lines) for entry in entries)
+
+
 def exchange(messages: Sequence[ModelMessage]) -> Event:
     """Return the event for a question and its answer.
 
@@ -228,8 +232,10 @@ def entry_of(event: Any, place: int) -> Entry:
             for part in files.all_parts(messages):
                 if isinstance(part, UserPromptPart):
                     chars += files.chars_of(part.content) - len(files.shown(part.content))
-            stored, size_bytes = files.references(messages), len(text.encode())
-            calls, questions = _calls(messages), tuple(_questions(messages))
+            stored = files.references(messages)
+            size_bytes = len(text.encode())
+            calls = _calls(messages)
+            questions = tuple(_questions(messages))
             entry = Entry({"exchange": text}, lines, chars, calls, stored, size_bytes, questions)
             mark = messages and (messages[-1].metadata or {}).get(REJECTED)
             entry = entry._replace(is_rejected=bool(mark))
@@ -273,9 +279,11 @@ class Conversation:
         self.forgotten = base["forgotten"]
         for first, last, detail in base["kept"]:
             for number in range(first, last + 1):
-                event, place = events[number] if number else exchange([]), len(self.entries)
+                event = events[number] if number else exchange([])
+                place = len(self.entries)
                 if "note" in event:
-                    event, detail = {**event, "covers": detail}, WHOLE
+                    event = {**event, "covers": detail}
+                    detail = WHOLE
                 entry = entry_of(event, place)._replace(source=number)
                 if detail != WHOLE:
                     entry = _partial(entry, detail)
@@ -298,11 +306,10 @@ class Conversation:
                 kept[-1][1] = entry.source
             else:
                 kept.append([entry.source, entry.source, detail])
-        forgotten = self.forgotten + sum(len(entry.lines) for entry in self.entries[:forget])
         return {
             "version": self.version,
             "kept": kept,
-            "forgotten": forgotten,
+            "forgotten": self.forgotten + count_lines(self.entries[:forget]),
             "settings": self.settings,
         }
 
@@ -312,7 +319,8 @@ class Conversation:
 
     def copy(self) -> Conversation:
         other = copy(self)
-        other.entries, other.stored = list(self.entries), set(self.stored)
+        other.entries = list(self.entries)
+        other.stored = set(self.stored)
         other._unfinished = dict(self._unfinished)
         return other
 
@@ -366,7 +374,8 @@ class Conversation:
         sizes = [sum(part.size_bytes for part in (one, *one.files)) for one in self.entries]
         most = sum(sizes) / 2
         if up_to is not None:
-            sizes, most = [len(one.lines) for one in self.entries], up_to - self.forgotten
+            sizes = [len(one.lines) for one in self.entries]
+            most = up_to - self.forgotten
         return bisect_left([0, *accumulate(sizes)][:-1], most)
 
     def history(self) -> Iterator[ChatMessage]:
@@ -379,7 +388,7 @@ class Conversation:
         Returns:
             Its number, its ID and the position of its entry.
         """
-        number = self.forgotten + 1 + sum(len(entry.lines) for entry in self.entries)
+        number = self.forgotten + 1 + count_lines(self.entries)
         for place, entry in reversed(list(enumerate(self.entries))):
             number -= len(entry.lines)
             for index, question_id in reversed(entry.questions):
@@ -440,7 +449,7 @@ class Conversation:
         return "\n".join([f"earlier: {summary}", *spoken] if summary else spoken)
 
     def note(self, covers: int, summary: str) -> Event:
-        count = self.forgotten + sum(len(entry.lines) for entry in self.entries[:covers])
+        count = self.forgotten + count_lines(self.entries[:covers])
         how = f"as this summary: {summary}" if summary else "no more."
         text = f"The model gets messages 1 to {count} {how}"
         return {"note": text, "covers": covers, "summary": summary}

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Generator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable
+from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
@@ -123,15 +123,6 @@ class _Place:
 _place: ContextVar[_Place] = ContextVar("quorate_ai_place")
 
 
-@contextmanager
-def _at(place: _Place) -> Generator[None]:
-    token = _place.set(place)
-    try:
-        yield
-    finally:
-        _place.reset(token)
-
-
 def is_recorded(what: str) -> bool:
     """Return whether the journal has the next step of this kind: "model" or "call"."""
     run = current_run.get()
@@ -216,7 +207,8 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
         if current_run.get() is None:  # a wrapper's tool calls it from inside its own step
             return await body()
         what = "call" if isinstance(operation_id, engine.ToolsetCallToolId) else name.strip("_")
-        place, asks = _place.get(), isinstance(operation_id, engine.ModelRequestId)
+        place = _place.get()
+        asks = isinstance(operation_id, engine.ModelRequestId)
         streams = isinstance(operation_id, engine.ModelRequestId) and operation_id.streaming
         sees_events = streams and place.sees_events
         timeout = None
@@ -264,7 +256,8 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
 async def _emit_tokens(ctx: RunContext[Any], events: AsyncIterable[AgentStreamEvent]) -> None:
     """Emit the model's text, with a blank line between texts that tool calls separate."""
     apart = any(m.kind == "response" and m.run_id == ctx.run_id and m.text for m in ctx.messages)
-    timeout, in_text = current_timeout.get(), False
+    timeout = current_timeout.get()
+    in_text = False
     async for event in events:
         match event:
             case (
@@ -272,7 +265,8 @@ async def _emit_tokens(ctx: RunContext[Any], events: AsyncIterable[AgentStreamEv
                 | PartDeltaEvent(delta=TextPartDelta(content_delta=text))
             ) if text:
                 await emit(f"\n\n{text}" if apart else text)
-                apart, in_text = False, True
+                apart = False
+                in_text = True
             case _:  # the start of a part of another kind ends the text
                 in_text = in_text and not isinstance(event, PartStartEvent)
         if timeout is not None:
@@ -372,7 +366,7 @@ class Durability(KeyedDurability):
     ) -> Any:
         outer = _place.get()
         name = outer.next(f"{call.tool_name}/{call.tool_call_id}").removesuffix("/1")
-        with _at(_Place(name, observer=outer.observer, call=call)):
+        with _place.set(_Place(name, observer=outer.observer, call=call)):
             try:
                 return await super().wrap_tool_execute(ctx, call=call, **more)
             except Exception as error:
@@ -437,7 +431,7 @@ class DurableAgent[D, R](WrapperAgent[D, R]):
         with (
             run.section(self._label) as name,
             engine.replay_scope(),
-            _at(place(name, sees_events=self._stream, limits_wait=self._limits_wait)),
+            _place.set(place(name, sees_events=self._stream, limits_wait=self._limits_wait)),
         ):
             unique = f"{run.id}*{name}" + (f"*{run.generation}" if run.generation else "")
             key = blake2b(unique.encode(), digest_size=16).hexdigest()

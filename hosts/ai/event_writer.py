@@ -74,10 +74,10 @@ class Reporter(AbstractCapability[Any]):
 
     def __init__(self, tools: Sequence[object], exchanges: Sequence[str]) -> None:
         run = current_run.get()
-        self._channel = None if run is None else run.events()
+        self._channel = run.events() if run else None
         self._request = ModelRequestParameters()
         self._exchanges = exchanges
-        self._counts = Counter[str]()
+        self._counts: Counter[str] = Counter()
         self._is_replay = False
         self._held: list[tuple[str, bytes]] = []
         """Rejections of calls, until a replay goes on. Its code may only lack the tool for now."""
@@ -140,7 +140,8 @@ class Reporter(AbstractCapability[Any]):
             # Some models reuse the IDs of calls.
             name = f"{ctx.run_id}/{ctx.run_step}/{shown['kind']}/{call_id or shown['call_id']}"
             self._counts[name] += 1
-            name, piece = f"{name}/{self._counts[name]}", encoded(event, "an event")
+            name = f"{name}/{self._counts[name]}"
+            piece = encoded(event, "an event")
             self._is_replay |= bool(self._channel.of(name))
             if self._is_replay and shown.get("outcome") == "retried":
                 self._held.append((name, piece))

@@ -87,7 +87,8 @@ class StreamTimeout:
                         hooks := attrgetter(path)(model).event_hooks["response"]
                     ):
                         hooks.append(_on_response)
-        deadline, token = asyncio.timeout(None), current_timeout.set(self)
+        deadline = asyncio.timeout(None)
+        token = current_timeout.set(self)
         self._has_output = False
         self._limit_s = self._other_limit_s
         self._check(deadline, -1)
@@ -98,8 +99,11 @@ class StreamTimeout:
             if not deadline.expired():
                 raise
             silent_s = self._wait_max_s if self.is_used_up else self._limit_s
-            text = f"the stream was silent for {silent_s} s; see model_settings['timeout']"
-            raise ModelTimeoutError(self._models[0].model_name, text, phase="read") from error
+            raise ModelTimeoutError(
+                self._models[0].model_name,
+                f"the stream was silent for {silent_s} s; see model_settings['timeout']",
+                phase="read",
+            ) from error
         finally:
             self._timer.cancel()
             current_timeout.reset(token)

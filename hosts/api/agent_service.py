@@ -121,6 +121,9 @@ class AgentService:
             return KnownClass(methods, starts, kind, partial(encode_start, kind, start))
         return KnownClass(methods) if any(method.signature for method in methods.values()) else None
 
+    def _left_s(self, until: float) -> float:
+        return max(0.0, until - self._now())
+
     def dead_letters(self, name: str | None) -> builtins.list[DeadLetter]:
         return oldest_first(self._read_letters(name), name)
 
@@ -138,39 +141,43 @@ class AgentService:
         """`start` holds every option of `Start`."""
         kind, version, starting = await self._class_now(cls, until)
         known = self.classes.get(kind)
-        owner, meta, args = start["owner"], start["meta"], start["args"]
+        owner = start["owner"]
+        meta = start["meta"]
+        args = start["args"]
         if isinstance(owner, AgentHooks) and owner.kind == BUILT_IN:
             # A failing constructor also fails the start.
             starting = starting or (known is not None and known.cls.__init__ is not object.__init__)
         await self._topics.declared.wait(until)
-        memory_mb = None if known is None else known.cls.memory_mb
         demand = requirements.demand(
             kind,
             version,
-            memory_mb=memory_mb,
+            memory_mb=known and known.cls.memory_mb,
             resources=start["resources"],
             hints=start["hints"],
             needs=start["needs"],
         ).to_plain()
         place_until = 0.0
         if (place_within := start["place_within"]) is not None:
-            await self.group.read_time_ms(max(0.0, until - self._now()))
+            await self.group.read_time_ms(self._left_s(until))
             place_until = self.group.time.now_ms() / 1000 + place_within
         spec = Spec(version, args, demand, start["partition"] or "", place_until)
-        data, meta_data = spec.encoded(), encode_meta(meta)
+        data = spec.encoded()
+        meta_data = encode_meta(meta)
         owners = await self.ownership.owners_of(owner, until)
         intent = [kind, args, meta] if request_id else None
         once = self.group.once
         request = once.name(request_id, retry)
 
         async def attempt(left_s: float) -> None:
-            until, tries = self._now() + left_s, 0
+            until = self._now() + left_s
+            tries = 0
             if request is not None:
                 await self.group.read_point("linearizable", left_s)
             while True:
                 tries += 1
                 thing = f"agent\0{name}\0start\0{tries}"
-                host, lease = "", 0
+                host = ""
+                lease = 0
                 if request is None or not once.is_done(thing, request):
                     host, lease = await self._place(name, spec, on_conflict, until)
                 left_s = until - self._now()
@@ -201,7 +208,7 @@ class AgentService:
                 with OutcomeTracker(may_be_applied=on_conflict == "replace"):
                     await self._started(record, until)
 
-        left_s = max(0.0, until - self._now())
+        left_s = self._left_s(until)
         await once.again(attempt, timeout=left_s, request_id=request, retry=retry)
 
     async def _class_now(self, cls: type[AgentHooks] | str, until: float) -> tuple[str, int, bool]:
@@ -300,7 +307,7 @@ class AgentService:
             if record is None:  # it may have been started elsewhere a moment ago
                 await self.remote.catch_up(until)
                 record = self._directory.lookup(name)
-            left_s = max(0.0, until - self._now())
+            left_s = self._left_s(until)
             once = None if request is None else (f"agent\0{name}\0stop", request, None)
             died = await self._bindings.stop(
                 name, life=life, reason=reason[:REASON_CHARS_MAX], timeout=left_s, once=once
@@ -330,9 +337,10 @@ class AgentService:
         if request is not None:
             thing = f"agents\0{text}\0stop"
             newest = await self.group.once.first(thing, request, newest, until - self._now())
-        after, stopped = "", 0
+        after = ""
+        stopped = 0
         while page := self.list(text, "", AgentFilter(), after, STOP_PAGE_AGENTS):
-            left_s = max(0.0, until - self._now())
+            left_s = self._left_s(until)
             old = [one.name for one in page if request is None or one.life <= newest]
             work = [self.stop(name, reason, timeout=left_s) for name in old]
             with OutcomeTracker(may_be_applied=stopped > 0 or len(work) > 1):
@@ -352,7 +360,7 @@ class AgentService:
             if is_failed := record.status == "failed":
                 if last_pause(self.group, record):  # its callers wait for it, as for a new agent
                     await self.group.propose(end_pause(record.life), 64, left_s)
-                await self._bindings.restart(record, max(0.0, until - self._now()))
+                await self._bindings.restart(record, self._left_s(until))
             return is_failed
 
         return await self.group.once.again(attempt, **change)
@@ -379,7 +387,8 @@ class AgentService:
         return None if record is None else self._directory.location(record)
 
     async def whereis(self, timeout: float | None, name: str) -> Location:
-        until, known = self._until(timeout), self.look(name)
+        until = self._until(timeout)
+        known = self.look(name)
         try:
             _, shown = await self._found(name, until)
         except AgentNotFound:
@@ -434,9 +443,12 @@ class AgentService:
     def list(
         self, pattern: str | None, prefix: str, wanted: AgentFilter, after: str, limit: int | None
     ) -> AgentPages:
-        def read(after: str, limit: int) -> Page[AgentInfo]:
+        def candidates(after: str, limit: int) -> tuple[list[AgentRecord], int]:
             size = limit if wanted.is_empty else listing.SCAN_AGENTS
-            records = self.group.machine.agents(prefix, pattern=pattern, limit=size, after=after)
+            return self.group.machine.agents(prefix, pattern=pattern, limit=size, after=after), size
+
+        def read(after: str, limit: int) -> Page[AgentInfo]:
+            records, size = candidates(after, limit)
             rows, more = cut(
                 (one for one in records if wanted.is_empty or wanted.matches(self._info(one))),
                 limit,
@@ -451,9 +463,8 @@ class AgentService:
         async def scan(after: str, limit: int) -> Page[AgentInfo]:
             """Read a page, once the dormant agents of a host that has gone have a new one."""
             if wanted.status != "recovering" and self._directory.has_ended_leases():
-                machine, anywhere = self.group.machine, wanted._replace(host=None, status=None)
-                size = limit if wanted.is_empty else listing.SCAN_AGENTS
-                records = machine.agents(prefix, pattern=pattern, limit=size, after=after)
+                anywhere = wanted._replace(host=None, status=None)
+                records, _ = candidates(after, limit)
                 names = [record.name for record in records if anywhere.matches(self._info(record))]
                 await self._directory.wait_placed(names, self._until(None))
             return read(after, limit)

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.core.calls.pagination import PageBudget
@@ -23,7 +24,6 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.rpc import Reply, answer
-from quorate.core.group.task_set import TaskSet
 from quorate.core.system.tasks import resolve
 from quorate.core.values import codec
 from quorate.hosts.agents.directory import host_overrides
@@ -73,10 +73,8 @@ class AgentRpc(TaskOwner):
     """Reloads the host records and notifies their listeners."""
 
     def __post_init__(self) -> None:
+        super().__init__(self.context.group, "agent request")
         self._host_id = self.context.host_id
-        self._group = self.context.group
-        self._now = self.context.group.clock.monotonic
-        self._tasks = TaskSet(self.context.group.own_loop, "agent request")
         self._awaited = {self.context.host_id}
         """Hosts whose first connection was waited for. If one is not connected now, it is down."""
         requests = self._group.requests
@@ -118,8 +116,7 @@ class AgentRpc(TaskOwner):
 
     async def _described(self, name: str, epoch: int) -> dict[str, Any] | None:
         await self._hear_of(name, epoch)
-        here = self.parts.activations.live
-        activation = here.get(name)
+        activation = self.parts.activations.live.get(name)
         shown: dict[str, Any]
         if activation is not None:
             shown = activation.describe()
@@ -168,18 +165,19 @@ class AgentRpc(TaskOwner):
 
         async def read_state(agent: Any) -> None:
             names: list[str] = await agent.state.keys(limit=limit + 1)
-            budget, values = PageBudget(limit), dict[str, Any]()
+            budget = PageBudget(limit)
+            values: dict[str, Any] = {}
             for key in names[:limit]:
                 value = await _value_of(agent.state, key)
                 if not budget.take((key, value)):
                     break
                 values[key] = value
-            found["keys"], found["more"] = values, len(names) > len(values)
+            found["keys"] = values
+            found["more"] = len(names) > len(values)
             found["statistics"] = activation.state.statistics()
 
-        activation.post(read_state, label="inspect", done=lambda error: resolve(ended, error))
-        error = await ended
-        if error is not None:
+        activation.post(read_state, label="inspect", done=partial(resolve, ended))
+        if (error := await ended) is not None:
             raise as_agent_error(error)
         return found
 
@@ -194,7 +192,8 @@ class AgentRpc(TaskOwner):
             await self._ask(record.host, GONE, [record.name, record.life], until)
 
     def _on_gone(self, peer: str, args: list[Any], reply: Reply) -> None:
-        name, life = str(args[0]), int(args[1])
+        name = str(args[0])
+        life = int(args[1])
         until = self._now() + GONE_TIMEOUT_S
 
         async def work() -> bool:
@@ -250,7 +249,8 @@ class AgentRpc(TaskOwner):
 
     async def hear_host(self, host: str, kind: str, version: int, until: float) -> None:
         """Give a member that has just started, or just registered a class, time to announce it."""
-        context, row = self.context, self.parts.hosts.get(host)
+        context = self.context
+        row = self.parts.hosts.get(host)
         if host not in context.members():
             return
         connects_until = min(self._now() + CONNECT_S, (self._now() + until) / 2)
@@ -271,9 +271,6 @@ class AgentRpc(TaskOwner):
     async def _request_announcement(self, host: str, until: float) -> None:
         with suppress(QuorateError):  # the classes of an unreachable host are of no use
             await self._ask(host, SETTINGS, [{}, self._left_ms(until)], until)
-
-    def _left_s(self, until: float) -> float:
-        return max(0.0, until - self._now())
 
     def _left_ms(self, until: float) -> int:
         return max(1, int((until - self._now()) * 1000 * ASK_SHARE_RATIO))
@@ -307,8 +304,7 @@ class AgentRpc(TaskOwner):
         return moved
 
     def _on_drain(self, peer: str, args: list[Any], reply: Reply) -> None:
-        until = self._now() + int(args[0]) / 1000
-        self._answer(self.drainer.run(until), reply)
+        self._answer(self.drainer.run(self._now() + int(args[0]) / 1000), reply)
 
 
 async def _value_of(state: Any, key: str) -> Any:

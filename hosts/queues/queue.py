@@ -149,7 +149,9 @@ class Queue(Generic[V]):
     ) -> None:
         self.name = checks.name(name)
         self._job_label = f"a job of queue {name!r}"
-        self._transport, self._jobs, self._retry = way, jobs, retry_of(retry)
+        self._transport = way
+        self._jobs = jobs
+        self._retry = retry_of(retry)
         self._stages = [
             stage if isinstance(stage, Stage) else Stage(stage) for stage in stages or ()
         ]
@@ -266,9 +268,10 @@ class Queue(Generic[V]):
         self, values: list[bytes], options: PutOptions, change: WriteKeywords
     ) -> Sequence[bytes]:
         """Upload the large values of a put, and wait for those of earlier puts."""
-        flow, timeout, retry = (JOBS_PUT, self.name), change.get("timeout"), change.get("retry")
+        flow = (JOBS_PUT, self.name)
+        retry = change.get("retry")
         stored, change["timeout"] = await self._transport.large.store(
-            flow, [options.key], values, VALUE_BYTES_MAX, timeout, retry
+            flow, [options.key], values, VALUE_BYTES_MAX, change.get("timeout"), retry
         )
         return stored
 
@@ -357,7 +360,9 @@ class Queue(Generic[V]):
         ids = [f"{named}:{at}" for at in range(len(values))]
         checks.job_id(ids[-1] if ids else named)
         stored = list(zip(ids, await self._stored(values, options, change), strict=True))
-        unsent, added, known = chunks(stored, options), 0, dict[str, View]()
+        unsent = chunks(stored, options)
+        added = 0
+        known: dict[str, View] = {}
         outcome = OutcomeTracker()
 
         async def attempt(left_s: float) -> None:
@@ -403,7 +408,8 @@ class Queue(Generic[V]):
         """Add jobs to the commit of a turn. `values` has each under the suffix of its ID."""
         outbox: JobOutbox = activation_of(turn).host.services.job_outbox
         left_s = self._transport.seconds(change.get("timeout"))
-        named, jobs = change.get("request_id"), dict[str, Job[V]]()
+        named = change.get("request_id")
+        jobs: dict[str, Job[V]] = {}
         if named is not None and not outbox.takes_ids:
             raise UsageError(
                 f"queue {self.name!r}: a job that is committed with the turn takes no request ID "
@@ -471,15 +477,14 @@ class Queue(Generic[V]):
                     view = await workers.take_by_hand(self.name, ttl_s, wait=wait)
             if view is None:
                 raise StopAsyncIteration
-            if is_reference(view["data"]):
-                view = await _load_taken(self._ref, view)
-            return Job[V](self._ref, view).taken_with(view["token"])
+            return await _taken_job(self._ref, view)
 
         return _JobIterator(take)
 
     async def _declare(self) -> None:
         if self._unsaid:
-            transport, what = self._transport, f"the declaration of queue {self.name!r}"
+            transport = self._transport
+            what = f"the declaration of queue {self.name!r}"
             await with_retries(
                 transport.error_log, what, lambda: self._declare_rules(transport.seconds(None))
             )
@@ -637,7 +642,8 @@ class Queue(Generic[V]):
         await self._purge("", self._transport.seconds(timeout), delete=True)
 
     async def _purge(self, status: str, left_s: float, *, delete: bool, start: Cursor = "") -> int:
-        total, after = 0, start
+        total = 0
+        after = start
         with write_in_flight():
             while after is not None:
                 with OutcomeTracker(may_be_applied=total > 0):
@@ -654,14 +660,16 @@ async def declare_for_http(queue: Queue[V], timeout_s: float) -> None:
     await queue._declare_rules(timeout_s)  # pyright: ignore[reportPrivateUsage]
 
 
-async def _load_taken(ref: QueueRef, view: View) -> View:
-    """Load the large value of a job that was just taken. Hand the job back if that fails."""
+async def _taken_job(ref: QueueRef, view: View) -> Job[Any]:
+    """Return a job that was just taken. Hand it back if its large value cannot be loaded."""
     try:
-        return await ref.wait_for_value(view)
+        if is_reference(view["data"]):
+            view = await ref.wait_for_value(view)
     except BaseException:
         ref.jobs.workers.on_settled(ref.name, view["id"], view["token"], "release")
         ref.jobs.workers.hand_back(ref.name, [view])
         raise
+    return Job[Any](ref, view).taken_with(view["token"])
 
 
 async def take_for_http(
@@ -680,9 +688,7 @@ async def take_for_http(
     if not wait and not (await queue.describe())["depth"]:
         return None
     view = await ref.jobs.workers.take_for_other(ref.name, ttl_s, confirm=confirm, wait=wait)
-    if view is not None and is_reference(view["data"]):
-        view = await _load_taken(ref, view)
-    return None if view is None else Job[V](ref, view).taken_with(view["token"])
+    return None if view is None else await _taken_job(ref, view)
 
 
 async def purge_for_http(
@@ -729,13 +735,15 @@ async def retry_failed_for_http(queue: Queue[V], revision: int, *, timeout: floa
             return False
         return True
 
-    total, after = 0, ""
+    total = 0
+    after = ""
     # The count ends the loop while jobs keep failing. With a revision, those are only skipped.
     left = sys.maxsize if revision else (await queue.describe(timeout=timeout))["failed"]
     with OutcomeTracker() as outcome:
         while left and after is not None:
             page = await queue.list(status="failed", after=after, limit=min(left, RETRIES_AT_ONCE))
-            left, after = left - len(page), page.after
+            left = left - len(page)
+            after = page.after
             ends = await asyncio.gather(*map(retry, page), return_exceptions=True)
             total += ends.count(True)
             outcome.may_be_applied = total > 0

@@ -19,7 +19,7 @@ from quorate.core.group.signals import Signal
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.queue import TURN_S, Waiter
 from quorate.core.structures.dicts import drop_oldest
-from quorate.core.system.clock import Timer
+from quorate.core.system.clock import NO_TIMER, Timer
 from quorate.core.wire.relay import RELAY
 from quorate.hosts.queues.worker_messages import Report, Turn, View
 from quorate.hosts.queues.writes import Writes
@@ -40,32 +40,27 @@ class _Turn:
     asked: tuple[str, int, int]
     future: asyncio.Future[Turn]
     mark: Any = None
-    timer: Timer | None = None
+    timer: Timer = NO_TIMER
 
     def stop_timer(self) -> None:
-        if self.timer is not None:
-            self.timer.cancel()
-            self.timer = None
+        self.timer.cancel()
+        self.timer = NO_TIMER
 
 
+@dataclass(eq=False, repr=False)
 class Waits:
     """The waiting callers of one host.
 
     `offered` is `Jobs.offered`, and `is_up` says whether this host can reach another.
     """
 
-    def __init__(
-        self,
-        group: Group,
-        writes: Writes,
-        offered: Callable[[str, Waiter], list[View]],
-        is_up: Callable[[str], bool],
-    ) -> None:
-        self._group = group
-        self._writes = writes
-        self._offered = offered
-        self._is_up = is_up
-        self._ends = Signal(group.own_loop.create_future)
+    _group: Group
+    _writes: Writes
+    _offered: Callable[[str, Waiter], list[View]]
+    _is_up: Callable[[str], bool]
+
+    def __post_init__(self) -> None:
+        self._ends = Signal(self._group.own_loop.create_future)
         self._turns: dict[str, dict[_Turn, None]] = {}
         self._next: set[_Turn] = set()
         """The turns that one of the next entries may bring."""
@@ -122,7 +117,7 @@ class Waits:
             turn.future.set_result(job_commands.FIRST)
         elif wait_s is None:
             turn.stop_timer()
-        elif turn.timer is None or mark != turn.mark:
+        elif turn.timer is NO_TIMER or mark != turn.mark:
             turn.stop_timer()
             turn.mark = mark
             turn.timer = self._group.scheduler.call_later(wait_s, lambda: self._on_overdue(turn))
@@ -171,7 +166,8 @@ class Waits:
 
     def withdraw_unreachable(self, queue: str) -> None:
         """Withdraw the takes of hosts that are down or have restarted. Call it before a put."""
-        about, own = self._group.versions.about, self._writes.host
+        about = self._group.versions.about
+        own = self._writes.host
         for id_, waiter in self._group.machine.jobs.waiters(queue, 0).items():
             if waiter.unfilled and waiter.host not in ("", own):
                 host, _, run_id = waiter.host.rpartition("/")

@@ -12,9 +12,8 @@ from collections.abc import Coroutine, Iterable
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.machine import results
-from quorate.core.machine.commands import Command
 from quorate.core.machine.watches import changed_keys
+from quorate.hosts.agents.model.group_rows import transact
 from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.runs import concurrency_keys
 from quorate.hosts.runs.rows import RUNS, page_of
@@ -33,18 +32,18 @@ class Admissions(LeaderTask):
 
     def __init__(self, context: AgentContext) -> None:
         super().__init__(context, "admit runs")
-        self._changed = OrderedDict[str, OrderedDict[str, None]]()
+        self._changed: OrderedDict[str, OrderedDict[str, None]] = OrderedDict()
         """The keys to look at, in turn, each with its runs that may have ended."""
         self._term = 0
         self._review_from: str | None = None
         """The ID at which the review of all places continues; None if it is complete."""
-        self._stopped = False
 
     def on_applied(self) -> None:
         """Note the runs with a key that the applied entry has changed."""
         if not self._group.leads:
             return
-        events, was_idle = self._group.machine.entry_events, not self._changed
+        events = self._group.machine.entry_events
+        was_idle = not self._changed
         self._note(changed_keys(events, RUNS) + changed_keys(events, concurrency_keys.PLACES))
         if was_idle and self._changed:
             self._group.scheduler.call_soon(self.on_beat)
@@ -62,7 +61,8 @@ class Admissions(LeaderTask):
     def _round(self) -> Coroutine[Any, Any, None] | None:
         if self._term != self._group.term:
             has_places = self._group.machine.kv_range(ns=concurrency_keys.PLACES, limit=1)
-            self._term, self._review_from = self._group.term, "" if has_places else None
+            self._term = self._group.term
+            self._review_from = "" if has_places else None
         return self._admit_all() if self._has_work() else None
 
     def _has_work(self) -> bool:
@@ -93,14 +93,9 @@ class Admissions(LeaderTask):
         command = concurrency_keys.admission(self._group.machine, key, ids)
         if command is None:
             return True
-        is_done = await self._attempt("the start of runs that wait for a key", self._apply(command))
+        admitted = transact(
+            self._group, command, COMMAND_BYTES, CALL_S, "start runs that wait for a key"
+        )
+        is_done = await self._attempt("the start of runs that wait for a key", admitted)
         self._changed.setdefault(key, OrderedDict()).update(dict.fromkeys(() if is_done else ids))
         return is_done is not None
-
-    async def _apply(self, command: Command) -> bool:
-        _, _, answer = await self._group.propose(command, COMMAND_BYTES, CALL_S)
-        return bool(results.raise_for(answer, "start runs that wait for a key")[1])
-
-    def stop(self) -> None:
-        self._stopped = True
-        super().stop()

@@ -19,6 +19,7 @@ from quorate.core.errors import QuorateError
 from quorate.core.machine import commands
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.values import codec
+from quorate.hosts.agents.model.group_rows import row_of
 from quorate.hosts.runs import rows
 from quorate.hosts.runs.child_links import described_children
 from quorate.hosts.runs.concurrency_keys import place_of
@@ -56,7 +57,7 @@ def stored_position(machine: Machine, id_: str, agent: str) -> Position:
     record = machine.kv_get(rows.step_key(id_, rows.POSITION), rows.STEPS)
     is_current = listed and record and listed.mod_revision == record.mod_revision  # not woken since
     if record and is_current and (row := rows.read_step(record.value)):
-        return Position(*codec.decode_value(row.value)[: len(Position._fields)])
+        return row_of(Position, codec.decode_value(row.value))
     prefix = rows.step_key(id_, rows.FAILED)
     for record in machine.kv_rows(prefix, rows.STEPS):
         if (row := rows.read_step(record.value)) and row.failed:
@@ -67,7 +68,8 @@ def stored_position(machine: Machine, id_: str, agent: str) -> Position:
 
 async def ask_positions(group: Group, run_ids: Sequence[str]) -> dict[str, Position]:
     """Return the positions of those runs that a reachable host has in memory."""
-    ids_by_host, reported = dict[str, list[str]](), dict[str, list[Any]]()
+    ids_by_host: dict[str, list[str]] = {}
+    reported: dict[str, list[Any]] = {}
     for number, id_ in enumerate(run_ids, 1):
         run = rows.open_run(group.machine, id_)
         if run and (agent := group.machine.agent(run.agent)):
@@ -82,14 +84,14 @@ async def ask_positions(group: Group, run_ids: Sequence[str]) -> dict[str, Posit
                 reported.update(await group.requests.ask(host, POSITIONS, batch, ASK_MAX_S))
 
     await asyncio.gather(*(ask(host, ids) for host, ids in ids_by_host.items() if host))
-    return {id_: Position(*fields[: len(Position._fields)]) for id_, fields in reported.items()}
+    return {id_: row_of(Position, fields) for id_, fields in reported.items()}
 
 
 def describe(
     group: Group, id_: str, run: rows.RunRow, status: str, position: Position
 ) -> dict[str, Any]:
     """Return the fields of `Run.describe`, except for `not_undone`."""
-    is_open = run.key and run.status not in rows.OVER
+    is_open = run.key and not run.is_over
     place = place_of(group.machine, id_) if is_open else None
     return {
         "id": id_,
@@ -107,7 +109,7 @@ def describe(
         "parent": run.parent[0] if run.parent else None,
         "children": described_children(group.machine, id_),
         "warning": _warning(group, id_, run),
-        "age": None if run.status in rows.OVER else max(0, group.time.now_ms() - run.at_ms) // 1000,
+        "age": None if run.is_over else max(0, group.time.now_ms() - run.at_ms) // 1000,
         "step": position.step,
         "attempts": position.attempts,
         "last_error": position.last_error,
@@ -115,7 +117,7 @@ def describe(
 
 
 def _warning(group: Group, id_: str, run: rows.RunRow) -> str | None:
-    if run.status not in rows.OVER and group.machine.agent(run.agent) is None:
+    if not run.is_over and group.machine.agent(run.agent) is None:
         return f"agent {run.agent!r} does not exist"
     records = group.machine.kv_rows(rows.step_key(id_, rows.WARNING), rows.STEPS)
     steps = filter(None, (rows.read_step(record.value) for record in records))

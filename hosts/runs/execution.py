@@ -43,7 +43,7 @@ from quorate.hosts.runs.replay.history import labels
 from quorate.hosts.runs.replay.interface import Outcome
 from quorate.hosts.runs.replay.tasks import BlockedOn
 from quorate.hosts.runs.retry_plan import unhandled_failures
-from quorate.hosts.runs.rows import CONTINUE, ENDING, OVER, RUNS, WARNING, RunRow
+from quorate.hosts.runs.rows import CONTINUE, ENDING, RUNS, WARNING, RunRow
 from quorate.hosts.runs.step_runner import StepRunner, with_traceback
 from quorate.hosts.runs.timeline import Active
 from quorate.hosts.runs.watch import suspension_text
@@ -94,8 +94,10 @@ class RunExecution:
         self.ended_as = ""
         """The status with which this execution has ended the run, if it has."""
         self._context = activation.host.context
-        self._now = self._context.group.clock.monotonic
-        self._on_over, self._known_patches = on_over, known_patches
+        self._group = self._context.group
+        self._now = self._group.clock.monotonic
+        self._on_over = on_over
+        self._known_patches = known_patches
         self._left = False
         self._replayed_rows = len(journal.steps)
         self._work = StepRunner(activation, journal)
@@ -111,11 +113,8 @@ class RunExecution:
         self._unfinished = ""
         self._error: BaseException | None = None
         """What the body has raised."""
-        outside = current_turn.set(None)
-        try:
+        with current_turn.set(None):
             self._task = start_task(self._context.loop, self._live(), name=f"run {self.id}")
-        finally:
-            current_turn.reset(outside)
 
     async def _live(self) -> None:
         belong_to(self.activation)
@@ -185,7 +184,8 @@ class RunExecution:
         """Take back the timeout that ends the run, if its message was accepted in the meantime."""
         if body.sequencer.final_timeout is None:
             return False
-        journal, (name, messages) = self.journal, body.sequencer.final_timeout
+        journal = self.journal
+        name, messages = body.sequencer.final_timeout
         await journal.keep_step(ENDING, journal.plain_row())
         if messages.isdisjoint(self._unreceived_names()):
             return False
@@ -230,7 +230,9 @@ class RunExecution:
 
     async def _execute(self) -> tuple[Body, Outcome]:
         """Execute the body, and return when none of its rows is still being committed."""
-        activation, journal, run = self.activation, self.journal, self.journal.run
+        activation = self.activation
+        journal = self.journal
+        run = self.journal.run
         executor = self._executor = LiveExecutor(activation, journal, self._work)
         # A run that is being undone is replayed only to learn its undo functions.
         live = executor if run.error is None else None
@@ -245,7 +247,7 @@ class RunExecution:
             self._known_patches,
         )
         executor.sequencer = body.sequencer
-        body.record_plain_calls(self._context.group.machine, self._context.group)
+        body.record_plain_calls(self._group.machine, self._group)
         if live is not None:
             body.calls.children = self._work.children
             self._work.children.moved_to = body.calls.moved_to
@@ -253,7 +255,7 @@ class RunExecution:
                 await self._work.children.resume_started()
             body.events = partial(self._open_events, copy_context())
         around = working(activation, f"{run.method} run", run.carried, self.id)
-        token = begin_background(self._context.group.rng, None, intercept)
+        token = begin_background(self._group.rng, None, intercept)
         ended = body.start(activation.agent, around)
         end_background(token)
         self.on_notification()
@@ -274,7 +276,7 @@ class RunExecution:
 
     def _open_events(self, context: Context) -> EventChannel:
         if self._events is None:
-            self._events = EventChannel(self._context.group.machine, self.journal, context)
+            self._events = EventChannel(self._group.machine, self.journal, context)
         return self._events
 
     async def _is_code_elsewhere(self, run: RunRow) -> bool:
@@ -306,7 +308,8 @@ class RunExecution:
         return as_agent_error(error)
 
     def _cancellation(self, outcome: Outcome) -> Cancelled:
-        text, error = f"run {self.id!r} was cancelled", outcome.error
+        text = f"run {self.id!r} was cancelled"
+        error = outcome.error
         if outcome.mismatch:
             text += f"; its own clean-up did not run, because {outcome.mismatch[:REASON_CHARS_MAX]}"
         elif self._unfinished:
@@ -316,7 +319,8 @@ class RunExecution:
         return Cancelled(text)
 
     def _failed(self, body: Body, outcome: Outcome, error: QuorateError) -> RunRow:
-        run, position = self.journal.run, body.history.position
+        run = self.journal.run
+        position = body.history.position
         if outcome.mismatch:  # the body did not get to see what it had handled before
             position = max((row.number for row in self.journal.steps.values()), default=0)
         handled = position if run.cancelled else body.history.last_asked
@@ -324,10 +328,11 @@ class RunExecution:
         return run._replace(error=with_traceback(error), causes=causes, suspended="")
 
     async def _fail(self, body: Body | None, run: RunRow) -> None:
-        journal, failure = self.journal, run.error
+        journal = self.journal
+        failure = run.error
         assert failure is not None
         undos = {} if body is None else body.undos
-        if steps_to_undo(journal, undos) or open_children(self._context.group.machine, self.id):
+        if steps_to_undo(journal, undos) or open_children(self._group.machine, self.id):
             if journal.run.error is None:
                 await self._keep(run)
             await self._work.children.cancel_all()
@@ -343,7 +348,7 @@ class RunExecution:
         await self.journal.keep(RUNS, self.id, run.encode())
         if run.error is not None and not had_failed and not _was_cancelled(run):
             text = f"run {self.id!r} ({run.method} of agent {run.agent!r}) failed"
-            self._context.group.failures.failed("runs", text, self._error or run.error[1])
+            self._group.failures.failed("runs", text, self._error or run.error[1])
 
     async def _end(self, status: str, **fields: Any) -> None:
         row = self._ended_row(status, **fields)
@@ -369,15 +374,16 @@ class RunExecution:
             )
 
     async def _continue(self) -> None:
-        await start_next_generation(self._context.group.machine, self.journal)
+        await start_next_generation(self._group.machine, self.journal)
         self.has_continued = True
 
     async def _suspend(
         self, reason: str, bug: BaseException | None, *, awaits_move: bool = False
     ) -> None:
         """Record the reason if it is new, or if somebody waits for it to be confirmed."""
-        journal, run = self.journal, self.journal.run
-        if run.status in OVER or (reason == run.suspended and not journal.was_woken()):
+        journal = self.journal
+        run = self.journal.run
+        if run.is_over or (reason == run.suspended and not journal.was_woken()):
             return
         changed_ms = run.changed_ms if run.suspended else journal.now_ms()
         marked = run._replace(
@@ -386,13 +392,14 @@ class RunExecution:
         if await journal.replace_run(marked) and reason != run.suspended and not awaits_move:
             self._context.on_problem(suspension_text(self.id, marked))
             if bug is not None:  # only this log has tracebacks
-                self._context.group.failures.write("runs", f"run {self.id!r} is suspended", bug)
+                self._group.failures.write("runs", f"run {self.id!r} is suspended", bug)
 
     # --- from outside -----------------------------------------------------------------------------
 
     def on_notification(self, messages: Iterable[str] | None = ()) -> None:
         """The run was cancelled, or sent messages: their keys, or None if those are unknown."""
-        body, executor = self._body, self._executor
+        body = self._body
+        executor = self._executor
         if body is None or executor is None:
             return
         executor.on_messages(messages)  # also after the body's end, for `_takes_late_message`

@@ -7,6 +7,7 @@ import math
 import re
 from collections.abc import Iterable
 from contextlib import suppress
+from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
@@ -25,7 +26,7 @@ from quorate.hosts.runs.index import (
     id_of,
     position_of,
 )
-from quorate.hosts.runs.rows import OVER, RUNS, STATUSES, RunRow, read_run, status_of, stored_run
+from quorate.hosts.runs.rows import RUNS, STATUSES, RunRow, read_run, status_of, stored_run
 from quorate.hosts.runs.run import Run, service_of
 from quorate.hosts.runs.run_handle_service import RunHandleService, refresh_positions
 from quorate.hosts.runs.sliced_pages import Slices, read_in_slices
@@ -116,13 +117,13 @@ def _check_time(name: str, given: object) -> None:
         raise UsageError(f"{name}= must be a Unix timestamp in seconds, not {given!r:.60}")
 
 
+@dataclass(eq=False, repr=False)
 class Listing:
     """Reads the pages of one query."""
 
-    def __init__(self, group: Group, index: RunIndex, query: Query) -> None:
-        self._group = group
-        self._index = index
-        self._query = query
+    _group: Group
+    _index: RunIndex
+    _query: Query
 
     async def read(self, cursor: str, limit: int) -> Page[Run[Any]]:
         """Read the page after `cursor`, and ask the hosts where its open runs stand."""
@@ -139,14 +140,19 @@ class Listing:
 
     def page(self, cursor: str, limit: int) -> Slices[Run[Any]]:
         """Read the page after `cursor`, yielding after each slice of the work."""
-        group, query = self._group, self._query
-        wanted, after, newest = query.filter(group.time), query.start(cursor), query.order != "id"
+        group = self._group
+        query = self._query
+        wanted = query.filter(group.time)
+        after = query.start(cursor)
+        newest = query.order != "id"
         # The store is itself an index by ID. Only the host's own loop may use the other indexes.
         is_filtered = wanted != Filter(prefix=wanted.prefix)
         is_indexed = newest or (is_filtered and group.own_loop.is_free())
         if newest:
             group.own_loop.check()
-        found, budget, last = list[Run[Any]](), PageBudget(limit), ""
+        found: list[Run[Any]] = []
+        budget = PageBudget(limit)
+        last = ""
         revision = group.machine.revision
         while True:
             if is_indexed:
@@ -165,7 +171,7 @@ class Listing:
                     continue
                 id_ = id_of(entry)
                 own = id_, run.agent, run.method, run.error, run.suspended, run.key, FIELD_NAMES
-                own += ("" if run.status in OVER else POSITION_ROOM,)
+                own += ("" if run.is_over else POSITION_ROOM,)
                 fits = budget.take((*own, run.parent, described_children(group.machine, id_)))
                 if fits:
                     found.append(Run(RunHandleService(group, id_)))
@@ -184,7 +190,8 @@ class Listing:
 
     def _matching(self, wanted: Filter, entry: str) -> RunRow | None:
         """Return the row of an entry's run, if that still exists and is wanted."""
-        machine, id_ = self._group.machine, id_of(entry)
+        machine = self._group.machine
+        id_ = id_of(entry)
         if not wanted.admits(entry) or not fnmatchcase(id_, self._query.pattern):
             return None
         run = stored_run(machine, id_)
@@ -204,7 +211,8 @@ async def describe_all(
     Returns:
         The descriptions that fit into `budget`, and whether any did not.
     """
-    rows, work = list[dict[str, Any]](), 0
+    rows: list[dict[str, Any]] = []
+    work = 0
     for run in runs:
         with suppress(NotFound):
             row = run.describe()

@@ -17,7 +17,7 @@ from quorate.core.calls.retry import Backoff
 from quorate.core.errors import Cancelled, NotCommitted, QuorateError, Refused, UsageError
 from quorate.core.group import fingerprints
 from quorate.core.group.cluster_time import REPORT_DELAY_MS
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands
 from quorate.core.machine.watches import changed_keys
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.system.clock import NO_TIMER, Timer
@@ -26,6 +26,7 @@ from quorate.core.telemetry.usage_warnings import warn_once
 from quorate.core.values import codec
 from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.model.envelope import encode_call, error_parts
+from quorate.hosts.agents.model.group_rows import result_of, still_absent
 from quorate.hosts.agents.model.message import MIN_VERSION
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.reminders.delivery import Deliveries
@@ -112,7 +113,7 @@ class LocalRuns(Deliveries):
     ) -> None:
         super().__init__(context, this_host)
         self.method_of = method_of
-        self.gate = StepGate[RunningStep, StepRunner](context.group, context.departure)
+        self.gate: StepGate[RunningStep, StepRunner] = StepGate(context.group, context.departure)
         self._bindings = bindings
         self._live: dict[str, RunExecution] = {}
         self._of: dict[Activation, dict[str, RunExecution]] = {}
@@ -178,10 +179,13 @@ class LocalRuns(Deliveries):
         if fingerprint := self.fingerprint(id_, arguments, caller):
             carried = {**(carried or {}), fingerprints.FINGERPRINT: fingerprint}
         run = RunRow(name, method, body, now_ms, now_ms, carried=carried, min_version=min_version)
-        new = [commands.compare(id_, "exists", "=", False, ns=RUNS)]
-        at_ms, writes = self.due_ms(delay_s), list[commands.Command]()
+        new = [still_absent(id_, RUNS)]
+        at_ms = self.due_ms(delay_s)
+        writes: list[commands.Command] = []
         if parent is not None:
-            run, new, writes = run._replace(parent=parent[0]), new + parent[1], [parent[2]]
+            run = run._replace(parent=parent[0])
+            new = new + parent[1]
+            writes = [parent[2]]
         # With `min_version`, the agent's present host may not be the one that begins the run.
         writes += [] if key or delay_s or min_version else self._announce_code(id_, run)
         if len(body) > INLINE_ARGUMENTS_BYTES_MAX:
@@ -203,8 +207,9 @@ class LocalRuns(Deliveries):
         size_bytes = len(body) + 2 * len(writes) * len(id_ + name + key)
         self._starting.set()
         self._starting.clear()
-        _, _, answer = await group.propose(command, size_bytes, timeout)
-        _, is_new, found = results.raise_for(answer, f"start run {id_!r}")
+        _, is_new, found = await result_of(
+            group, command, size_bytes, timeout, f"start run {id_!r}"
+        )
         if not is_new and found[0] is None and parent is None:
             raise NotCommitted(f"an expired run with the ID {id_!r} is still being removed: retry")
         if not is_new and found[0] is not None:
@@ -226,11 +231,11 @@ class LocalRuns(Deliveries):
 
     def _announce_code(self, id_: str, run: RunRow) -> list[commands.Command]:
         """Return the write of `~begun`, if the agent has a host that can begin the run at once."""
-        agent, method = self._group.machine.agent(run.agent), self.method_of(run.agent, run.method)
+        agent = self._group.machine.agent(run.agent)
+        method = self.method_of(run.agent, run.method)
         if agent is None or not agent.lease or method is None or method.policy.exclusive:
             return []
-        row = first_row(method.durable, agent.epoch, run.at_ms)
-        return [step_write(id_, BEGUN, row)]
+        return [step_write(id_, BEGUN, first_row(method.durable, agent.epoch, run.at_ms))]
 
     def due_ms(self, delay_s: float) -> int:
         """Return the time at which a run with this delay begins."""
@@ -268,11 +273,10 @@ class LocalRuns(Deliveries):
                 messages.setdefault(key.partition("*")[0], []).append(key)
         for key in woken:
             name, id_ = agent_and_id(key)
-            running = self._live.get(id_)
-            if running is not None:
+            if running := self._live.get(id_):
                 running.on_notification(dict.fromkeys(messages.pop(id_, ())))
-                continue
-            self._look_up(name, id_)
+            else:
+                self._look_up(name, id_)
 
     def on_snapshot_installed(self) -> None:
         super().on_snapshot_installed()
@@ -347,13 +351,14 @@ class LocalRuns(Deliveries):
 
     async def _run(self, delivery: Delivery, agent: AgentHooks) -> None:
         """Start executing the run. The execution continues outside this turn."""
-        id_, turn = str(delivery.key), current_turn.get()
+        id_ = str(delivery.key)
+        turn = current_turn.get()
         if turn is None:
             raise UsageError("a run must begin in a turn")
         activation = activation_of(turn)
         journal = Journal(self._bindings, activation, id_)
         run = self._with_declared_key(activation, journal)
-        if run.status in OVER:
+        if run.is_over:
             await self._close(delivery.name, id_)
         elif run.key and id_ not in self._live and self._needs_slot(journal, run):
             await self._hold_back(id_, run)
@@ -374,7 +379,8 @@ class LocalRuns(Deliveries):
         method = activation.cls.methods.get(run.method)
         if method is None or not (method.policy.exclusive or method.policy.key_limit_runs):
             return run
-        what, key = f"{activation.cls.kind}.{method.name}", concurrency_keys.agent_key(run.agent)
+        what = f"{activation.cls.kind}.{method.name}"
+        key = concurrency_keys.agent_key(run.agent)
         if not (method.policy.exclusive or run.key):
             warn_once(("key_limit", what), f"{what} {UNUSED_LIMIT}")
         elif method.policy.exclusive and run.key not in ("", key):
@@ -393,7 +399,8 @@ class LocalRuns(Deliveries):
 
         If the run changes meanwhile, nothing is written, and it is delivered again.
         """
-        machine, place = self._group.machine, concurrency_keys.place_of(self._group.machine, id_)
+        machine = self._group.machine
+        place = concurrency_keys.place_of(self._group.machine, id_)
         record = machine.kv_get(id_, RUNS)
         assert record is not None
         if run.cancelled:
@@ -422,12 +429,13 @@ class LocalRuns(Deliveries):
         self.schedule.remove(name, running.id)
         if self._stopped:
             return
-        run, id_ = running.journal.run, running.id
+        run = running.journal.run
+        id_ = running.id
         pause_s, timer = self._backoffs.pop(id_, (0.0, NO_TIMER))
         timer.cancel()
         if running.has_continued or running.journal.is_deleted:
             self._look_up(name, id_)
-        elif run.status in OVER:
+        elif run.is_over:
             self._spawn(self._close(name, id_, may_wait=not run.parent), f"close run {id_}")
         else:
             waits = run.suspended and not run.cancelled and not running.journal.was_woken()
@@ -444,8 +452,8 @@ class LocalRuns(Deliveries):
     def _look_up(self, name: str, id_: str) -> None:
         """Schedule an unloaded run for the time that the Raft group stores."""
         self.schedule.remove(name, id_)
-        record, due_ms = self._group.machine.agent(name), self._due(name, id_)
-        if record is not None and due_ms is not None and self._this_host.placed_here(record):
+        due_ms = self._due(name, id_)
+        if due_ms is not None and self._local_record(name):
             self.schedule.add(name, id_, due_ms)
             self._check_soon()
 
@@ -458,7 +466,7 @@ class LocalRuns(Deliveries):
         machine = self._group.machine
         record = machine.kv_get(open_key(name, id_), OPEN_RUNS)
         run = stored_run(machine, id_)
-        if record is not None and (run is None or run.status in OVER):
+        if record is not None and (run is None or run.is_over):
             with suppress(QuorateError):
                 await self._group.propose(closing(machine, record, run), 2000, CALL_S)
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.core.machine import commands
 from quorate.hosts.runs.retention import DELETES_AT_ONCE, RunCollector, indexing, is_indexed
-from quorate.hosts.runs.rows import OVER, RUNS, RunRow, page_of, read_run
+from quorate.hosts.runs.rows import RUNS, RunRow, page_of, read_run
 
 if TYPE_CHECKING:
     from quorate.hosts.runs.replay.history import History
@@ -54,7 +54,7 @@ class IndexingRunCollector(RunCollector):
 
     async def _round(self) -> None:
         for _ in range(INDEX_PAGES_MAX):
-            if self._group.clock.monotonic() < self._index_at or not await self._index_page():
+            if self._now() < self._index_at or not await self._index_page():
                 break
             await asyncio.sleep(0)
         await super()._round()
@@ -65,11 +65,11 @@ class IndexingRunCollector(RunCollector):
         missing = [
             indexing(row.key, run)
             for row in page
-            if (run := read_run(row.value)).status in OVER and not is_indexed(machine, row.key, run)
+            if (run := read_run(row.value)).is_over and not is_indexed(machine, row.key, run)
         ]
         if missing and not await self._propose(commands.txn([], missing)):
             return False
         self._runs_from = following or ""
         if following is None:
-            self._index_at = self._group.clock.monotonic() + INDEX_AGAIN_S
+            self._index_at = self._now() + INDEX_AGAIN_S
         return True

@@ -9,10 +9,11 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import AgentNotFound, NotFound
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.values import codec
 from quorate.hosts.agents.model.envelope import error_parts
+from quorate.hosts.agents.model.group_rows import result_of, still_absent
 from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.runs.child_links import (
     cancellation,
@@ -23,7 +24,6 @@ from quorate.hosts.runs.child_links import (
 from quorate.hosts.runs.rows import (
     LINK,
     MAIL,
-    OVER,
     PIECES,
     RUNS,
     STEPS,
@@ -125,7 +125,8 @@ def next_deletes(machine: Machine, record: KvRecord) -> list[Command]:
     A run that needs several transactions is first indexed under the time 0. The leader then
     finishes an interrupted deletion, and `retry()` refuses the run.
     """
-    id_, room = record.key, DELETES_AT_ONCE - 3
+    id_ = record.key
+    room = DELETES_AT_ONCE - 3
     deletes = list(islice(_part_deletes(machine, id_), room))
     if len(deletes) < room:
         times_ms = (0, read_run(record.value).changed_ms)
@@ -140,7 +141,8 @@ def next_deletes(machine: Machine, record: KvRecord) -> list[Command]:
 
 def next_erasures(machine: Machine, record: KvRecord) -> list[Command]:
     """Like `next_deletes`, but leave a row without content, which cannot be retried."""
-    run, why = read_run(record.value), NotFound(f"the content of run {record.key!r} was deleted")
+    run = read_run(record.value)
+    why = NotFound(f"the content of run {record.key!r} was deleted")
     erased = run._replace(status="done", body=b"", answer=b"", error=error_parts(why)).encode()
     mark = [commands.put(record.key, stamped(erased), ns=RUNS)] if erased != run.encode() else []
     return [*mark, *islice(_part_deletes(machine, record.key), DELETES_AT_ONCE - 1)]
@@ -158,7 +160,7 @@ def _part_deletes(machine: Machine, id_: str) -> Iterator[Command]:
 def journal_row_deletion(machine: Machine, row: KvRecord) -> list[Command]:
     """Return the writes that delete a row of a journal, and let a child that it links expire."""
     link = link_of(read_step(row.value)) if row.key.partition("*")[2].startswith(LINK) else None
-    if link and link.child and (child := stored_run(machine, link.child)) and child.status in OVER:
+    if link and link.child and (child := stored_run(machine, link.child)) and child.is_over:
         return [indexing(link.child, child), commands.delete(row.key, STEPS)]
     return [commands.delete(row.key, STEPS)]
 
@@ -176,8 +178,7 @@ class RunCleanup(LeaderTask):
         """Return whether the command was applied, even if its comparisons failed."""
 
         async def applied() -> bool:
-            _, _, answer = await self._group.propose(command, size_bytes, CALL_S)
-            results.raise_for(answer)
+            await result_of(self._group, command, size_bytes, CALL_S, "")
             return True
 
         return bool(await self._attempt("the cleanup of finished runs", applied()))
@@ -197,7 +198,8 @@ class RunCollector(RunCleanup):
             first = self._group.machine.kv_range(start=start, stop=stop, ns=ENDED, limit=1)
             if not first:
                 return
-            start, ready = first[0].key, list["Command"]()
+            start = first[0].key
+            ready: list[Command] = []
             for command in islice(self._deletions(start, stop), TRANSACTIONS_AT_ONCE):
                 ready.append(command)
                 await asyncio.sleep(0)
@@ -215,7 +217,8 @@ class RunCollector(RunCleanup):
             for same, deletes in self._forgetting(listed, deleted):
                 if len(writes) + len(deletes) > DELETES_AT_ONCE:
                     yield commands.txn(compares, writes)
-                    compares, writes = [], []
+                    compares = []
+                    writes = []
                 compares.append(same)
                 writes += deletes
         if writes:
@@ -229,17 +232,19 @@ class RunCollector(RunCleanup):
         A run with too many rows for one transaction is marked first, and keeps its own row until a
         later pass finds the others gone. `deleted` collects the runs that this pass deletes.
         """
-        machine, id_ = self._group.machine, listed.key.partition("*")[2]
-        row, unlist = machine.kv_get(id_, RUNS), commands.delete(listed.key, ENDED)
+        machine = self._group.machine
+        id_ = listed.key.partition("*")[2]
+        row = machine.kv_get(id_, RUNS)
+        unlist = commands.delete(listed.key, ENDED)
         if row is None:
-            yield commands.compare(id_, "exists", "=", False, ns=RUNS), [unlist]
+            yield still_absent(id_, RUNS), [unlist]
             return
         run = read_run(row.value)
         same = unchanged(row)
         parent = machine.kv_get(run.parent[0], RUNS) if run.parent else None
         if id_ in deleted or (parent is not None and parent.key in deleted):
             return  # the next pass decides
-        if run.status not in OVER:
+        if not run.is_over:
             yield same, [unlist]
         elif listed.key not in (_ended_key(0, id_), _ended_key(run.changed_ms, id_)):
             yield same, [unlist, indexing(id_, run)]  # it was retried, and ended again
@@ -280,7 +285,7 @@ class OrphanedRuns(RunCleanup):
         """Agents to look at in the next round, in a repeatable order."""
         self._gone: dict[str, float] = {}
         """Missing agents that have open runs -> when that was first seen (monotonic)."""
-        self._revisions = deque[tuple[float, int]]()
+        self._revisions: deque[tuple[float, int]] = deque()
         """The time and revision of recent rounds. They tell the age of a run on this clock."""
         self._review_from = ""
 
@@ -303,7 +308,8 @@ class OrphanedRuns(RunCleanup):
         self._gone.clear()
 
     async def _round(self) -> None:
-        machine, now = self._group.machine, self._group.clock.monotonic()
+        machine = self._group.machine
+        now = self._now()
         self._revisions.append((now, machine.revision))
         while len(self._revisions) > 1 and now - self._revisions[1][0] > NOBODY_S:
             self._revisions.popleft()
@@ -311,7 +317,8 @@ class OrphanedRuns(RunCleanup):
             self._term = machine.applied_term
             self._gone.clear()
             await self._check_agents(self._agents_with_runs())
-        suspects, self._suspects = self._suspects, {}
+        suspects = self._suspects
+        self._suspects = {}
         await self._check_agents(suspects)
         await self._fail_runs([name for name, at in self._gone.items() if now - at > NOBODY_S])
         await self._review()
@@ -328,13 +335,14 @@ class OrphanedRuns(RunCleanup):
         for count, name in enumerate(names, 1):
             is_gone = machine.agent(name) is None
             if is_gone and machine.kv_range(prefix=f"{name}*", ns=OPEN_RUNS, limit=1):
-                self._gone.setdefault(name, self._group.clock.monotonic())
+                self._gone.setdefault(name, self._now())
             if count % SLICE_ROWS == 0:
                 await asyncio.sleep(0)
 
     async def _fail_runs(self, names: list[str]) -> None:
         """Fail the runs of these agents, except those that were opened within `NOBODY_S`."""
-        machine, ready = self._group.machine, list["KvRecord"]()
+        machine = self._group.machine
+        ready: list[KvRecord] = []
         for name in names:
             has_runs = False
             for count, row in enumerate(machine.kv_rows(f"{name}*", OPEN_RUNS), 1):
@@ -354,10 +362,11 @@ class OrphanedRuns(RunCleanup):
 
     async def _fail(self, listed: KvRecord) -> bool:
         """Fail an open run, unless its agent is back. Returns False if the cluster is not ready."""
-        machine, (agent, id_) = self._group.machine, agent_and_id(listed.key)
+        machine = self._group.machine
+        agent, id_ = agent_and_id(listed.key)
         record = machine.kv_get(id_, RUNS)
         run = None if record is None else read_run(record.value)
-        if record is None or run is None or run.status in OVER:
+        if record is None or run is None or run.is_over:
             return await self._propose(closing(machine, listed, run), 1000)
         if not self._group.leads:
             return False
@@ -377,7 +386,7 @@ class OrphanedRuns(RunCleanup):
         if not await self._propose(command, 1000 + len(record.value)):
             return False
         run = stored_run(machine, id_)
-        if run is None or run.status not in OVER:
+        if run is None or not run.is_over:
             return True  # it changed meanwhile, so the next round looks again
         if run == failed:
             self._group.failures.failed("runs", f"run {id_!r} failed", why[1])
@@ -390,5 +399,5 @@ class OrphanedRuns(RunCleanup):
         self._review_from = following or ""
         for row in page:
             run = stored_run(machine, agent_and_id(row.key)[1])
-            if run is None or run.status in OVER:
+            if run is None or run.is_over:
                 await self._propose(closing(machine, row, run), 1000)

@@ -21,6 +21,7 @@ from quorate.core.machine.write_batch import STEPS as STEPS
 from quorate.core.telemetry.tracing import Carried
 from quorate.core.values import codec
 from quorate.core.values.value_checks import check_text
+from quorate.hosts.agents.model.group_rows import row_of, same_revision
 
 RUNS: Final = "quorate.runs"
 MAIL: Final = "quorate.run.mail"
@@ -136,6 +137,10 @@ class RunRow(NamedTuple):
     """With `suspended`: whether a live host has the code that it needs, so callers keep waiting."""
 
     @property
+    def is_over(self) -> bool:
+        return self.status in OVER
+
+    @property
     def may_be_orphaned(self) -> bool:
         """Whether it may have failed because its agent stopped, so that nothing was undone."""
         return self.status == "failed" and (self.error or [""])[0] == "AgentNotFound"
@@ -148,7 +153,7 @@ class RunRow(NamedTuple):
     @property
     def etag(self) -> str:
         """Changes when the run ends or is retried, and when a new run gets its ID."""
-        return f"{self.at_ms}-{self.retries}-{'ended' if self.status in OVER else 'open'}"
+        return f"{self.at_ms}-{self.retries}-{'ended' if self.is_over else 'open'}"
 
     def owner(self, id_: str) -> str:
         """Return the `OWNER` of the calls of its present generation."""
@@ -284,7 +289,7 @@ _USUAL_REST: Final = StepRow(0, 0, 0, "")[_USUAL:]
 
 def status_of(run: RunRow, *, waits: bool) -> str:
     """Return the status that users see. `waits`: the time at which the run goes on is ahead."""
-    if run.status in OVER:
+    if run.is_over:
         return run.status
     return "suspended" if run.suspended else "waiting" if waits else "running"
 
@@ -331,7 +336,7 @@ def stored_run(machine: Machine, id_: str) -> RunRow | None:
 def open_run(machine: Machine, id_: str) -> RunRow | None:
     """Return the run, unless it is missing or has ended."""
     run = stored_run(machine, id_)
-    return None if run is None or run.status in OVER else run
+    return None if run is None or run.is_over else run
 
 
 def page_of(machine: Machine, ns: str, start: str, limit: int) -> tuple[list[KvRecord], str | None]:
@@ -343,7 +348,7 @@ def page_of(machine: Machine, ns: str, start: str, limit: int) -> tuple[list[KvR
 def read_step(data: bytes) -> StepRow | None:
     """Decode a step's row. Returns None for a step that must be done again."""
     fields = _fields_of(data)
-    return None if fields is None else StepRow(*fields[: len(StepRow._fields)])
+    return None if fields is None else row_of(StepRow, fields)
 
 
 def type_of(error: list[Any]) -> str:
@@ -407,7 +412,7 @@ def check_channel(channel: object) -> None:
 
 def unchanged(record: KvRecord, ns: str = RUNS) -> commands.Command:
     """Build the comparison that fails if the row was written or deleted after it was read."""
-    return commands.compare(record.key, "mod", "=", record.mod_revision, ns=ns)
+    return same_revision(record, ns)
 
 
 def run_write(id_: str, run: RunRow) -> commands.Command:

@@ -15,12 +15,13 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.errors import NotCommitted, Refused
 from quorate.core.group.idempotency import WriteKeywords
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.system.clock import countdown
 from quorate.core.values import codec
+from quorate.hosts.agents.model.group_rows import still_absent, transact
 from quorate.hosts.runs import description
 from quorate.hosts.runs.call_scopes import (
     BodyScope,
@@ -37,7 +38,6 @@ from quorate.hosts.runs.retry_plan import retry_writes, steps_of
 from quorate.hosts.runs.rows import (
     ENDING,
     MAIL,
-    OVER,
     RUNS,
     STEPS,
     UNDO,
@@ -108,7 +108,7 @@ class RunHandleService:
         return fields | {"not_undone": self.not_undone()}
 
     def _position(self, run: RunRow) -> description.Position:
-        if run.status in OVER:
+        if run.is_over:
             return description.Position()
         position, valid_until = self.reported
         if position and self._group.clock.monotonic() < valid_until:
@@ -157,7 +157,7 @@ class RunHandleService:
                 waiting_for(self.id),
             ):
                 _, run = self._find()
-                if run.status in OVER:
+                if run.is_over:
                     return answer_of(group, run)
                 group.check_running()
                 await (
@@ -166,7 +166,8 @@ class RunHandleService:
 
     async def send(self, name: str, value: bytes, change: WriteKeywords) -> None:
         data = codec.dumps([name, value])
-        scope, send = current_scope(), partial(self._send, name, data)
+        scope = current_scope()
+        send = partial(self._send, name, data)
         if id_ := change.get("request_id"):
             send = partial(self._send_checked, name, data, id_)
         if isinstance(scope, BodyScope) and scope.records("send"):
@@ -208,7 +209,7 @@ class RunHandleService:
         def changes(run: RunRow) -> Changes | None:
             if group.machine.kv_get(key, MAIL) is not None:
                 return None
-            if run.status in OVER:
+            if run.is_over:
                 sent = group.machine.kv_rows(f"{self.id}*", MAIL)
                 if _without_details(data) in (_without_details(row.value) for row in sent):
                     return None  # a restarted program repeats it
@@ -222,7 +223,7 @@ class RunHandleService:
                     "quorate.continue_as_new() in the run before sending more"
                 )
             compares, writes = self._waking(run)
-            new = commands.compare(key, "exists", "=", False, ns=MAIL)
+            new = still_absent(key, MAIL)
             is_open = commands.compare(
                 ending, "version", "=", mark.version if mark else 0, ns=STEPS
             )
@@ -248,7 +249,7 @@ class RunHandleService:
 
         def changes(run: RunRow) -> Changes | None:
             self._check_etag(run)
-            if run.status not in OVER:
+            if not run.is_over:
                 return [], opening(self.id, run._replace(cancelled=True), 0)
             names = self.not_undone()
             if run.error is None or not names or is_being_deleted(self._group.machine, self.id):
@@ -283,12 +284,13 @@ class RunHandleService:
         )
 
     async def _if_same(self, record: KvRecord, to: Changes, size_bytes: int, until: float) -> bool:
-        _, _, answer = await self._group.propose(
+        return await transact(
+            self._group,
             commands.txn([unchanged(record), *to[0]], to[1]),
             size_bytes + len(record.value) + 500 * len(to[1]),
             max(0.0, until - self._group.clock.monotonic()),
+            f"run {self.id!r}",
         )
-        return bool(results.raise_for(answer, f"run {self.id!r}")[1])
 
     async def retry(self, step: str, change: WriteKeywords) -> None:
         once = self._group.once
@@ -313,12 +315,14 @@ class RunHandleService:
                 f"run {self.id!r} is {run.status}: only a failed, cancelled or suspended run can "
                 "be retried"
             )
-        rows, now_ms = steps_of(group.machine, self.id), group.time.now_ms()
+        rows = steps_of(group.machine, self.id)
+        now_ms = group.time.now_ms()
         again = run.reopened()._replace(retried=request_id, was_suspended=is_suspended)
         if not is_suspended:
             again = with_schedule_key(group, again)
         if is_suspended and not step:  # only another replay, whose calls must match their links
-            groups, again = [], again._replace(retries=run.retries)
+            groups = []
+            again = again._replace(retries=run.retries)
         else:
             groups = retry_writes(self.id, run, rows, step, now_ms)
         last = [*(groups.pop() if groups else ()), *opening(self.id, again, 0)]
@@ -336,14 +340,15 @@ class RunHandleService:
         self, next_writes: Callable[[Machine, KvRecord], list[Command]], timeout: float | None
     ) -> bool:
         """Write to an ended run until it is gone or nothing is left. Return whether it existed."""
-        group, seconds = self._group, self._group.seconds(timeout)
+        group = self._group
+        seconds = self._group.seconds(timeout)
         until = group.clock.monotonic() + seconds
         await group.read_point("linearizable", seconds)
         first = record = group.machine.kv_get(self.id, RUNS)
         outcome = OutcomeTracker()
         while first and record and record.create_revision == first.create_revision:
             run = read_run(record.value)
-            if run.status not in OVER:
+            if not run.is_over:
                 raise Refused(f"run {self.id!r} has not ended: cancel it, or wait for its end")
             key = open_key(run.agent, self.id)
             if group.machine.kv_get(key, OPEN_RUNS) is None:

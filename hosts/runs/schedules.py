@@ -17,10 +17,11 @@ from itertools import batched, chain, count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core.errors import NotFound, Refused, Timeout, UsageError
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.values import codec
 from quorate.core.version import SAFE_DEFAULTS_VERSION
+from quorate.hosts.agents.model.group_rows import row_of, still_absent, transact
 from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.runs import concurrency_keys, cron
 from quorate.hosts.runs import schedule_times as times
@@ -87,7 +88,7 @@ class Schedule(_ScheduleFields):
 
 def read_schedule(record: KvRecord) -> ScheduleRow:
     """Decode a row of `SCHEDULES`."""
-    return ScheduleRow(*codec.loads(record.value)[: len(ScheduleRow._fields)])
+    return row_of(ScheduleRow, codec.loads(record.value))
 
 
 def _keyless_run(machine: Machine, name: str, row: ScheduleRow) -> str:
@@ -138,7 +139,7 @@ class Schedules(LeaderTask):
         self._review_from: str | None = None
         """The name at which the review of all schedules continues; None if it is complete."""
 
-    def _now(self) -> times.Now:
+    def _read_clocks(self) -> times.Now:
         now_ms = self._group.time.now_ms()
         return times.Now(now_ms, self._group.time.to_wall_ms(now_ms))
 
@@ -150,14 +151,15 @@ class Schedules(LeaderTask):
             row = read_schedule(record)
             next_s = (row.calendar_ms or self._group.time.to_wall_ms(row.due_ms)) / 1000
             one = Schedule(record.key, row.agent, row.method, row.every, row.tz, next_s, row.last)
-            one.paused, one.skipped = row.is_paused, row.skipped
+            one.paused = row.is_paused
+            one.skipped = row.skipped
             one.last_skipped = row.skipped_ms / 1000 if row.skipped else None
             found.append(one)
         return found
 
     def planned(self, row: ScheduleRow) -> ScheduleRow:
         """Return the row with its first time. Raises `UsageError`."""
-        row = times.first(row, self._now())
+        row = times.first(row, self._read_clocks())
         if isinstance(row.every, str):
             if self._group.machine.command_version < SAFE_DEFAULTS_VERSION:  # any host may lead
                 return row._replace(every=cron.basic_form(row.every))
@@ -175,13 +177,12 @@ class Schedules(LeaderTask):
             same = (old.every, old.tz) == (wanted.every, wanted.tz) and old.due_ms != FOREVER_MS
             return times.with_history_of(old, times.with_times_of(old, wanted) if same else wanted)
 
-        await self._update(name, change, self._group.clock.monotonic() + left_s)
+        await self._update(name, change, self._now() + left_s)
 
     async def set_paused(self, name: str, left_s: float, *, is_paused: bool) -> None:
         """Pause or resume a schedule. Raises `NotFound`, `Unavailable`."""
-        group = self._group
-        until = group.clock.monotonic() + left_s
-        await group.read_point("linearizable", left_s)
+        until = self._now() + left_s
+        await self._group.read_point("linearizable", left_s)
 
         def change(old: ScheduleRow | None) -> ScheduleRow:
             if old is None:
@@ -194,9 +195,8 @@ class Schedules(LeaderTask):
         self, name: str, change: Callable[[ScheduleRow | None], ScheduleRow | None], until: float
     ) -> None:
         """Replace a schedule by `change` of it. Repeat that if it was changed meanwhile."""
-        group = self._group
-        while (left_s := until - group.clock.monotonic()) > 0:
-            record = group.machine.kv_get(name, SCHEDULES)
+        while (left_s := until - self._now()) > 0:
+            record = self._group.machine.kv_get(name, SCHEDULES)
             row = change(None if record is None else read_schedule(record))
             if await self._replace(name, record, row, None, left_s):
                 return
@@ -217,7 +217,8 @@ class Schedules(LeaderTask):
         All changes go through this method. Returns False if the row no longer matches `record`.
         """
         if record is None:
-            same, then = [commands.compare(name, "exists", "=", False, ns=SCHEDULES)], []
+            same = [still_absent(name, SCHEDULES)]
+            then = []
         else:
             same = [unchanged(record, SCHEDULES)]
             then = [commands.delete(_due_key(read_schedule(record).due_ms, name), DUE)]
@@ -229,13 +230,14 @@ class Schedules(LeaderTask):
             then.append(commands.put(_due_key(row.due_ms, name), codec.dumps(None), ns=DUE))
             size_bytes += 2 * len(row.body)
             if run is not None:
-                same.append(commands.compare(row.last, "exists", "=", False, ns=RUNS))
+                same.append(still_absent(row.last, RUNS))
                 then += opening(row.last, run, concurrency_keys.QUEUED_MS if run.key else 0)
                 if run.key:
                     same.append(concurrency_keys.same_place(row.last, None))
                     then += concurrency_keys.joining(self._group.machine, row.last, run, 0)
-        _, _, answer = await self._group.propose(commands.txn(same, then), size_bytes, timeout_s)
-        return bool(results.raise_for(answer, f"schedule {name!r}")[1])
+        return await transact(
+            self._group, commands.txn(same, then), size_bytes, timeout_s, f"schedule {name!r}"
+        )
 
     # --- on the leader's host ---------------------------------------------------------------------
 
@@ -246,7 +248,7 @@ class Schedules(LeaderTask):
     def _round(self) -> Coroutine[Any, Any, None] | None:
         if self._group.is_paused:
             return None
-        now = self._now()
+        now = self._read_clocks()
         stop = _due_key(now.cluster_ms + 1, "")
         due = self._group.machine.kv_range(stop=stop, ns=DUE, limit=STARTS_AT_ONCE)
         names = [record.key.partition("*")[2] for record in due]
@@ -257,7 +259,8 @@ class Schedules(LeaderTask):
         """Review one page of schedules, if the wall clock was set or this host is a new leader."""
         reviewed_ms = self._reviewed_offset_ms
         if reviewed_ms is None or abs(now.offset_ms - reviewed_ms) > times.TOLERANCE_MS:
-            self._reviewed_offset_ms, self._review_from = now.offset_ms, ""
+            self._reviewed_offset_ms = now.offset_ms
+            self._review_from = ""
         if self._review_from is None:
             return []
         page, self._review_from = page_of(
@@ -276,7 +279,8 @@ class Schedules(LeaderTask):
 
     async def _start(self, name: str) -> bool:
         """Correct its time, and start a run if it is due. False: the row changed meanwhile."""
-        machine, now = self._group.machine, self._now()
+        machine = self._group.machine
+        now = self._read_clocks()
         record = machine.kv_get(name, SCHEDULES)
         if record is None:
             return True

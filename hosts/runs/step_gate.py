@@ -32,7 +32,8 @@ class StepGate[Step, Runner]:
     """Decides whether the runs of one host may start steps."""
 
     def __init__(self, group: Group, departure: Departure) -> None:
-        self._group, self._departure = group, departure
+        self._group = group
+        self._departure = departure
         self.running: dict[str, dict[Step, Runner]] = {}
         """The running steps, by agent."""
         self._late: set[Step] = set()
@@ -63,7 +64,7 @@ class StepGate[Step, Runner]:
 
     def _is_awaited(self, agent: str, run_id: str) -> bool:
         """Return whether running work needs this run, or one of its ancestors, to continue here."""
-        seen = set[str]()
+        seen: set[str] = set()
         while self._awaited_by and run_id not in seen:
             seen.add(run_id)
             waiters = self._awaited_by.get(run_id, ())

@@ -19,6 +19,7 @@ from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.values import codec
 from quorate.hosts.agents.model.envelope import decode_call, shortened_trace
+from quorate.hosts.agents.model.group_rows import row_of
 from quorate.hosts.runs.child_links import link_of
 from quorate.hosts.runs.description import ASK_MAX_S
 from quorate.hosts.runs.rows import (
@@ -26,7 +27,6 @@ from quorate.hosts.runs.rows import (
     FOREVER_MS,
     LINK,
     MAIL,
-    OVER,
     STEPS,
     UNDO,
     RunRow,
@@ -112,7 +112,8 @@ async def timeline_of(
 
 def _unreceived(group: Group, id_: str, rows: dict[str, StepRow]) -> dict[str, int]:
     """Count the messages that no `receive` has taken, by name."""
-    taken, sent = {row.mail for row in rows.values()}, group.machine.kv_rows(f"{id_}*", MAIL)
+    taken = {row.mail for row in rows.values()}
+    sent = group.machine.kv_rows(f"{id_}*", MAIL)
     names = (codec.loads(message.value)[0] for message in sent if message.key not in taken)
     return dict(Counter(filter(None, names)))
 
@@ -128,11 +129,11 @@ def _delayed_until(group: Group, id_: str, run: RunRow) -> float | None:
 async def _ask_host(group: Group, id_: str, timeout_s: float) -> tuple[str | None, Active | None]:
     """Return the host that answered for an open run, and what it works on."""
     run = find_run(group, id_)[1]
-    agent = None if run.status in OVER else group.machine.agent(run.agent)
+    agent = None if run.is_over else group.machine.agent(run.agent)
     if agent is not None and agent.host:
         with suppress(QuorateError):  # it is unreachable
             found = await group.requests.ask(agent.host, ACTIVE, [id_], min(timeout_s, ASK_MAX_S))
-            return agent.host, None if found is None else Active(*found[: len(Active._fields)])
+            return agent.host, None if found is None else row_of(Active, found)
     return None, None
 
 
@@ -150,8 +151,9 @@ class _Timeline:
     def __init__(
         self, group: Group, run: RunRow, rows: dict[str, StepRow], active: Active | None
     ) -> None:
-        self._time, self._rows = group.time, rows
-        self._is_over = run.status in OVER
+        self._time = group.time
+        self._rows = rows
+        self._is_over = run.is_over
         self._active = None if self._is_over else active
         self._now_ms = group.time.now_ms()
         self._children: dict[str, list[str]] = {}
@@ -201,7 +203,8 @@ class _Timeline:
         return self._active is not None and row.at_ms < self._active.at_ms
 
     def entry(self, name: str) -> dict[str, Any]:
-        kind, row = kind_of(name) or "undo", self._rows.get(name)
+        kind = kind_of(name) or "undo"
+        row = self._rows.get(name)
         entry: dict[str, Any] = {
             "kind": kind,
             "name": "",

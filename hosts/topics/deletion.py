@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import Final
 
 from quorate.core.calls.retry import OutcomeTracker
@@ -27,20 +28,18 @@ REMEMBERED_MS: Final = 7 * 24 * 3600 * 1000
 _REMOVED: Final = (rows.NEWEST_GROUP, rows.MISSED, rows.PATTERN, rows.IDLE, rows.DEAD, rows.OPTION)
 
 
+@dataclass(eq=False, repr=False)
 class Deleter:
     """Purges and deletes topics for the callers on one host."""
 
-    def __init__(
-        self,
-        background: BackgroundWork,
-        logs: Logs,
-        unsequenced: UnsequencedMessages,
-        declared: PendingDeclarations,
-        retention: Retention,
-    ) -> None:
-        self._background, self._logs, self._unsequenced = background, logs, unsequenced
-        self._declared, self._retention = declared, retention
-        self._group = background.group
+    _background: BackgroundWork
+    _logs: Logs
+    _unsequenced: UnsequencedMessages
+    _declared: PendingDeclarations
+    _retention: Retention
+
+    def __post_init__(self) -> None:
+        self._group = self._background.group
 
     async def purge(self, topic: str, timeout: float | None) -> int:
         """See `Topic.purge`."""
@@ -53,13 +52,15 @@ class Deleter:
     async def _run(
         self, work: Callable[[str, int], Awaitable[int]], topic: str, timeout: float | None
     ) -> int:
-        seconds, has_begun = self._group.seconds(timeout), False
+        seconds = self._group.seconds(timeout)
+        has_begun = False
         try:
             async with asyncio.timeout(seconds):
                 await self._group.read_point("linearizable", seconds)
                 await self._declared.wait()
                 await self._unsequenced.wait_placed(topic)
-                last, has_begun = (await self._logs.of(topic)).last, True
+                last = (await self._logs.of(topic)).last
+                has_begun = True
                 with OutcomeTracker(may_be_applied=True):
                     return await work(topic, last)
         except (TimeoutError, Unavailable) as error:
@@ -85,7 +86,8 @@ class Deleter:
             found += (await kv.delete_prefix(prefix + "*")).deleted
         await self._delete_claims(topic, last, of_dead_letters=True)
         found += await self._drop(topic, last)
-        machine, floor_key = self._group.machine, rows.key_of(rows.FLOOR, topic)
+        machine = self._group.machine
+        floor_key = rows.key_of(rows.FLOOR, topic)
         if not machine.kv_range(prefix=rows.key_of(rows.HANDLER, topic, ""), ns=rows.NAMESPACE):
             await self._background.write([], [rows.delete(rows.key_of(rows.ROUTED, topic))])
         if last:

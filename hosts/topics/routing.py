@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
+from dataclasses import dataclass
 from itertools import islice, takewhile
 from typing import Any, Final
 
@@ -23,6 +24,7 @@ from quorate.core.machine.write_batch import AGENT_MESSAGES, AgentChange
 from quorate.core.values import codec
 from quorate.hosts.agents.model.durable_message import DurableMessage, list_as_dead, waits
 from quorate.hosts.agents.model.envelope import encode_call
+from quorate.hosts.agents.model.group_rows import same_revision
 from quorate.hosts.agents.model.names import check_name
 from quorate.hosts.agents.model.topic_messages import KEY
 from quorate.hosts.topics import rows
@@ -42,18 +44,17 @@ LINES_KNOWN_MAX: Final = 100_000
 TOPICS_KNOWN_MAX: Final = 10_000
 
 
+@dataclass(eq=False, repr=False)
 class Router:
     """Routes messages while this host leads. `start(kind, name)` starts an agent if necessary."""
 
-    def __init__(
-        self,
-        background: BackgroundWork,
-        logs: Logs,
-        start: Callable[[str, str], Awaitable[object]],
-        give_up: Callable[[Row, str, Exception], None],
-    ) -> None:
-        self._background, self._logs, self._start, self._give_up = background, logs, start, give_up
-        self._group = background.group
+    _background: BackgroundWork
+    _logs: Logs
+    _start: Callable[[str, str], Awaitable[object]]
+    _give_up: Callable[[Row, str, Exception], None]
+
+    def __post_init__(self) -> None:
+        self._group = self._background.group
         self._handlers: dict[str, SubjectIndex[tuple[int, Handler]]] = {}
         """By topic, each with the position after which it gets messages."""
         self._passed: dict[str, int] = {}
@@ -61,7 +62,7 @@ class Router:
         """kind -> name -> life, as far as they were read."""
         self._read_to: str | None = ""
         """The last agent name that was read, or None once all were read."""
-        self._sent_counts = Counter[str]()
+        self._sent_counts: Counter[str] = Counter()
         self._behind: set[str] = set()
         self._starting = asyncio.Semaphore(STARTS_AT_ONCE)
 
@@ -69,7 +70,10 @@ class Router:
 
     def forget(self) -> None:
         """Clear the caches, because events were missed."""
-        self._handlers, self._passed, self._living, self._read_to = {}, {}, {}, ""
+        self._handlers = {}
+        self._passed = {}
+        self._living = {}
+        self._read_to = ""
 
     def forget_handlers(self, topic: str) -> None:
         """Drop a topic's cached handlers, because they changed."""
@@ -137,12 +141,14 @@ class Router:
     def _steps(self, topic: str, log: Log, mark: list[Any]) -> Iterator[Step]:
         quiet = True
         for entry in log.after(self.routed(topic, log)):
-            row, body = None, b""
+            row = None
+            body = b""
             for (name, method), handler in sorted(self._targets(topic, entry).items()):
                 after = [entry.position, name, method]
                 if after <= mark:
                     continue
-                quiet, row = False, row or log.row(entry)
+                quiet = False
+                row = row or log.row(entry)
                 try:
                     check_name(name)
                     body = body or encode_call((vars(row.message()),), {}, method)
@@ -212,20 +218,20 @@ class Router:
 
     async def _activate(self, name: str) -> None:
         """Keep an agent started for as long as messages wait for it, even if it stops meanwhile."""
-        machine, key = self._group.machine, rows.key_of(rows.WANTED, name)
+        machine = self._group.machine
+        key = rows.key_of(rows.WANTED, name)
         wanted = machine.kv_get(key, rows.NAMESPACE)
         if wanted is None or not self._group.leads:
             return
         if not any(waits(one.value) for one in machine.kv_rows(f"{name}*t", AGENT_MESSAGES)):
-            same = commands.compare(key, "mod", "=", wanted.mod_revision, rows.NAMESPACE)
-            await self._background.write([same], [rows.delete(key)])
+            await self._background.write(
+                [same_revision(wanted, rows.NAMESPACE)], [rows.delete(key)]
+            )
             return
         if machine.agent(name) is None:
             async with self._starting:
-                what, error_log = (
-                    f"the start of topic handler {name!r}",
-                    self._background.context.error_log,
-                )
+                what = f"the start of topic handler {name!r}"
+                error_log = self._background.context.error_log
                 try:
                     await self._start(codec.loads(wanted.value), name)
                     error_log.succeeded(what)

@@ -21,6 +21,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.write_batch import TOPICS
 from quorate.core.telemetry.tracing import Carried
 from quorate.core.values import codec, typed
+from quorate.hosts.agents.model.group_rows import row_of
 from quorate.hosts.agents.model.topic_messages import Message, check_word
 
 NAMESPACE: Final = TOPICS
@@ -191,13 +192,13 @@ def encode_value(topic: str, value: Any, kind: type[Any] | None) -> bytes:
 
 
 def decode_row(data: bytes) -> Row:
-    return Row(*codec.loads(data)[: len(Row._fields)])
+    return row_of(Row, codec.loads(data))
 
 
 def decode_stored(data: bytes) -> Stored:
     fields = codec.loads(data)
     kind = Pack if fields[0] == PACK_FORMAT else Row
-    return kind(*fields[: len(kind._fields)])
+    return row_of(kind, fields)
 
 
 def read_stored(record: bytes) -> Stored:
@@ -261,7 +262,8 @@ def options_of(machine: Machine, topic: str) -> dict[str, Any]:
 
 def topics_of(machine: Machine, after: str = "") -> Iterator[str]:
     """Yield the topics that have messages, with one lookup for each."""
-    prefix, after = key_of(MESSAGE, ""), after and check_word(after, "topic")
+    prefix = key_of(MESSAGE, "")
+    after = after and check_word(after, "topic")
     while True:
         start = f"{prefix}{after}+" if after else prefix  # `+` sorts directly after `*`
         page = machine.kv_range(prefix=prefix, start=start, ns=NAMESPACE, limit=1)

@@ -76,7 +76,9 @@ class Topics:
         )
         self._shares: dict[tuple[str, str], GroupConsumer] = {}
         """The shares that follow the log. One whose group was deleted leaves until it is used."""
-        self._known_shares = WeakValueDictionary[tuple[str, str], GroupConsumer]()
+        self._known_shares: WeakValueDictionary[tuple[str, str], GroupConsumer] = (
+            WeakValueDictionary()
+        )
         """Also those that only a member refers to: two for one group would undo their claims."""
         process = Process(context.group, context.loop, context.group.suspects)
         self._group_context = GroupContext(
@@ -102,7 +104,8 @@ class Topics:
     ) -> Member:
         """Return a new member of a consumer group, which starts at `place` if it is new."""
         topic, group, pattern = which
-        first, key = self._start_of(topic, place)[0], (topic, rows.id_of(group, pattern))
+        first = self._start_of(topic, place)[0]
+        key = (topic, rows.id_of(group, pattern))
         if (share := self._known_shares.get(key)) is None:
             share = self._known_shares[key] = GroupConsumer(
                 self._group_context, topic, group, pattern

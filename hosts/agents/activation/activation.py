@@ -56,6 +56,7 @@ from quorate.hosts.agents.model.turn import COMMITTED, COMMITTING, Turn, current
 from quorate.hosts.user_code.failures import text_of
 
 if TYPE_CHECKING:
+    from quorate.core.group.group import Group
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.crashes import Crashes
     from quorate.hosts.agents.directory.host_lease import HostLease
@@ -213,6 +214,10 @@ class Activation:
     # --- queries ----------------------------------------------------------------------------------
 
     @property
+    def group(self) -> Group:
+        return self.host.context.group
+
+    @property
     def host_id(self) -> str:
         return self.host.context.host_id
 
@@ -236,7 +241,7 @@ class Activation:
     @property
     def is_replaced(self) -> bool:
         """Whether this host knows that another instance has taken its place, or is about to."""
-        group = self.host.context.group
+        group = self.group
         # Another thread cannot read the bindings, and neither can a host that has stopped.
         if not self._was_replaced and group.own_loop.is_current and not group.stopped:
             self._was_replaced = self._has_successor()
@@ -245,7 +250,7 @@ class Activation:
     def _has_successor(self) -> bool:
         if self.status in TAKES or self.anonymous or (self.degraded and not self.read_only):
             return False
-        record = self.host.context.group.machine.agent(self.name)
+        record = self.group.machine.agent(self.name)
         if record is None:  # the agent has stopped, and has no successor
             return False
         has_lost_lease = self.status is Status.GONE and not self.host.lease.covers(record)
@@ -525,7 +530,7 @@ class Activation:
         return [
             turn
             for turn in (self.turn, *self.shared_turns)
-            if turn is not None and turn.message.options and STREAM in turn.message.options
+            if turn is not None and turn.message.has_option(STREAM)
         ]
 
     def long_turns(self) -> list[Turn]:
@@ -535,7 +540,7 @@ class Activation:
     def end_streams(self, why: str) -> None:
         """Roll back all `long_turns`. The reader of a stream gets the error after the last item."""
         for turn in self.long_turns():
-            what = "stream" if STREAM in (turn.message.options or ()) else "call"
+            what = "stream" if turn.message.has_option(STREAM) else "call"
             text = f"agent {self.name!r}, {turn.message.method}: {why}; the {what} was rolled back"
             self._stop(turn, Fenced(f"{text}: call again"))
 
@@ -618,7 +623,7 @@ class Activation:
 def strong_turn() -> Turn | None:
     """Return the running turn if its tells and jobs are part of its commit by default."""
     turn = current_turn.get()
-    if turn is None or not turn.can_write or STREAM in (turn.message.options or ()):
+    if turn is None or not turn.can_write or turn.message.has_option(STREAM):
         return None
     activation = activation_of(turn)
     if activation.anonymous:

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Collection, Coroutine, Iterable
 from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from quorate.core.calls.retry import Backoff
@@ -39,6 +40,7 @@ from quorate.hosts.agents.model.crashes import (
 )
 from quorate.hosts.agents.model.failed_agents import pause_key
 from quorate.hosts.agents.model.failed_starts import is_supervised_start
+from quorate.hosts.agents.model.group_rows import deletion_of
 from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.agents.state.interrupted_starts import follows_lost_start
 
@@ -82,10 +84,12 @@ class Crashes:
     """The suspect work of one host."""
 
     def __init__(self, context: AgentContext, bindings: Bindings, lease: HostLease) -> None:
-        self.context, self.bindings, self.lease = context, bindings, lease
+        self.context = context
+        self.bindings = bindings
+        self.lease = lease
         self.started: dict[Guard, None] = {}
         """The guards that are between `start` and the end of an attempt."""
-        self.isolation = Isolation[Guard](context.loop, self.started)
+        self.isolation: Isolation[Guard] = Isolation(context.loop, self.started)
         self.watched: set[Activation] = set()
         """The activations that may have records."""
         self.collector = _Collector(context)
@@ -131,7 +135,8 @@ class Crashes:
         """Look for the records of a new activation, and return the guard of its hooks, if any."""
         if activation.anonymous or activation.degraded:
             return None
-        machine, is_taken = self.context.group.machine, activation.name in self._taken
+        machine = self.context.group.machine
+        is_taken = activation.name in self._taken
         if is_supervised_start(machine, activation.record):
             self.recorded_under = activation.record.lease  # its binding records the start
         if follows_lost_start(machine, activation.name, activation.record):
@@ -181,7 +186,8 @@ class Crashes:
         guard = self.guard(activation, f"resent {id_}", "the message", suspect=True)
         assert guard is not None
         now = self.context.group.clock.monotonic
-        left_s, turn.until = turn.until and turn.until - now(), 0.0
+        left_s = turn.until and turn.until - now()
+        turn.until = 0.0
         try:
             await guard.admit()
             turn.until = left_s and now() + left_s
@@ -242,13 +248,18 @@ class Crashes:
         self.isolation.stop()
 
 
+@dataclass(eq=False, repr=False)
 class Guard:
     """One piece of suspect work. Each attempt calls `admit`, `start`, and `pause` or `finish`."""
 
-    def __init__(self, crashes: Crashes, activation: Activation, key: str, what: str) -> None:
-        self._crashes, self._activation, self._key, self._what = crashes, activation, key, what
-        self._group = crashes.context.group
-        self._crashes_max = activation.cls.cls.crashes_max
+    _crashes: Crashes
+    _activation: Activation
+    _key: str
+    _what: str
+
+    def __post_init__(self) -> None:
+        self._group = self._crashes.context.group
+        self._crashes_max = self._activation.cls.cls.crashes_max
         self.kind = "agent"
         """Suspects of different kinds do not run together."""
         self.is_admitted = False
@@ -266,7 +277,8 @@ class Guard:
         row = machine.kv_get(self._key, CRASHES)
         if row is None:
             return CrashRecord(self._activation.name, self._activation.life), 0
-        record, given_up = read_record(row.value), machine.kv_get(GIVEN_UP, CRASHES)
+        record = read_record(row.value)
+        given_up = machine.kv_get(GIVEN_UP, CRASHES)
         record = record.without(lambda lease: has_survived(machine, lease))
         if given_up is not None and given_up.mod_revision > row.mod_revision:
             record = record.excused(self._crashes_max)
@@ -275,13 +287,15 @@ class Guard:
         return record, row.mod_revision
 
     def needs_isolation(self) -> bool:
-        record, limit = self._read()[0], self._crashes_max
+        record = self._read()[0]
+        limit = self._crashes_max
         return record.must_run_alone(limit) and not record.is_given_up(limit)
 
     async def admit(self) -> None:
         """Wait for isolation, if the work needs it. Inside a turn, this blocks the agent."""
         if self.needs_isolation():
-            (record, revision), limit = self._read(), self._crashes_max
+            record, revision = self._read()
+            limit = self._crashes_max
             self.is_admitted = True
             # The piece that started last before a crash is its most likely cause.
             await self._crashes.isolation.enter(self, revision, record.wait_max_s(limit))
@@ -293,7 +307,9 @@ class Guard:
             TooManyCrashes: The work has failed for good. Call `finish` when that is committed.
             Fenced: The agent has left this host.
         """
-        record, crashes, suspects = self._read()[0], self._crashes, self._group.suspects
+        record = self._read()[0]
+        crashes = self._crashes
+        suspects = self._group.suspects
         if not suspects.try_enter(self, self.kind, record.crashes):
             await suspects.enter(self, self.kind, record.crashes)
             if self.is_admitted:
@@ -307,7 +323,8 @@ class Guard:
         for other in [one for one in crashes.isolation.running if one is not self]:
             await other._share_host()
         async with self._writing:
-            now_ms, lease = self._group.time.now_ms(), self._activation.record.lease
+            now_ms = self._group.time.now_ms()
+            lease = self._activation.record.lease
             crashes.recorded_under = lease
             self._is_finished, alone = False, crashes.is_alone(self)
             await self._commit(record._replace(at_ms=now_ms, lease=lease, alone=alone))
@@ -344,7 +361,8 @@ class Guard:
         return record.lease == lease.lease and lease.remaining_s > 0
 
     async def _commit(self, record: CrashRecord) -> None:
-        activation, self._record = self._activation, record
+        activation = self._activation
+        self._record = record
         with self._group.error_log.retries(RECORDING) as failed:
             while self._record is record and not activation.degraded:
                 if not activation.alive:
@@ -392,7 +410,9 @@ class Guard:
     def _end(self, writes: list[commands.Command]) -> None:
         self._group.suspects.leave(self)
         if writes or self.is_admitted or self._record is not None or self in self._crashes.started:
-            self._record, self._version, self.is_admitted = None, 0, False
+            self._record = None
+            self._version = 0
+            self.is_admitted = False
             self._crashes.write_soon(self, writes)
             self._crashes.on_ended(self)
 
@@ -402,10 +422,11 @@ class _Collector(LeaderTask):
 
     def __init__(self, context: AgentContext) -> None:
         super().__init__(context, "collect crash records")
-        self._from, self._next_at = "", 0.0
+        self._from = ""
+        self._next_at = 0.0
 
     def _round(self) -> Coroutine[Any, Any, None] | None:
-        now = self._group.clock.monotonic()
+        now = self._now()
         if now < self._next_at:
             return None
         page = self._group.machine.kv_range(start=self._from, ns=CRASHES, limit=PAGE_ROWS)
@@ -415,7 +436,8 @@ class _Collector(LeaderTask):
         return self._delete(stale) if stale else None
 
     def _is_stale(self, row: KvRecord) -> bool:
-        machine, record = self._group.machine, read_record(row.value)
+        machine = self._group.machine
+        record = read_record(row.value)
         if record.agent:
             agent = machine.agent(record.agent)
             if agent is None or agent.life != record.life:
@@ -426,9 +448,5 @@ class _Collector(LeaderTask):
         return not is_running and record.at_ms < self._group.time.now_ms() - KEPT_S * 1000
 
     async def _delete(self, rows: list[KvRecord]) -> None:
-        command = commands.txn(
-            [commands.compare(row.key, "mod", "=", row.mod_revision, CRASHES) for row in rows],
-            [commands.delete(row.key, CRASHES) for row in rows],
-        )
-        proposed = self._group.propose(command, 160 * len(rows), CALL_S)
+        proposed = self._group.propose(deletion_of(rows, CRASHES), 160 * len(rows), CALL_S)
         await self._attempt("deleting old crash records", proposed)

@@ -93,10 +93,11 @@ def _senders_of(message: Message) -> tuple[str, ...]:
         return (ANY_AGENT,)
     if sender.name:
         return (sender.name,)
-    background, foreground = f"*background {sender.host}", f"*foreground {sender.host}"
+    background = f"*background {sender.host}"
+    foreground = f"*foreground {sender.host}"
     if message.until:
         return (background,)
-    is_plain_ask = deadline_of(message) < math.inf and STREAM not in (message.options or ())
+    is_plain_ask = deadline_of(message) < math.inf and not message.has_option(STREAM)
     return (foreground,) if is_plain_ask else (background, foreground)
 
 
@@ -182,7 +183,8 @@ class Mailbox:
             MailboxFull: There is no room for the message.
             Moved: There is no room for an ask, which must wait on its sender's host.
         """
-        owner, overflow_bytes = self._owner, 0
+        owner = self._owner
+        overflow_bytes = 0
         if (self.queue or self.parked) and self._count() >= self.capacity:
             overflow_bytes = self._overflow(message)
         has_terms = message.options or owner.cls.terms
@@ -247,7 +249,8 @@ class Mailbox:
         """Empty the mailbox, and return the messages that have not ended, in order."""
         messages = [*self.parked, *self.queue]
         self.parked.clear()
-        self.queue, self._overflow_bytes = EMPTY, 0
+        self.queue = EMPTY
+        self._overflow_bytes = 0
         for message in messages:
             self._release(message)
         return [message for message in messages if not message.ended]
@@ -255,7 +258,8 @@ class Mailbox:
     def _release(self, message: Message) -> None:
         """Free the room of a message that has left, and keep it from being refused."""
         if message.notice is not None:
-            (notice, bucket), message.notice = message.notice, None
+            notice, bucket = message.notice
+            message.notice = None
             bucket.pop(notice, None)
         self._followers -= _is_follower(message)
         if self._overflow_bytes:
@@ -277,7 +281,7 @@ class Mailbox:
         if self._count() >= self.capacity:  # it keeps its room
             self._overflow_bytes += message.size_bytes()
         self.parked[message] = error
-        if STRANDED not in (message.options or ()):
+        if not message.has_option(STRANDED):
             self._parked_senders |= set(_senders_of(message))
         if deadline_of(message) < math.inf:
             self._plan_notice(message, self._owner.host.now())
@@ -299,7 +303,8 @@ class Mailbox:
 
     def admission(self) -> Admission:
         """Return the admission of the line that delays this agent: the host's, or its own."""
-        owner, gate = self._owner, self._owner.host.gate
+        owner = self._owner
+        gate = self._owner.host.gate
         # Short turns hardly wait at the gate.
         if gate.is_saturated and not 0 < owner.cpu_s < PROBE_INTERVAL_S:
             return gate.admission
@@ -320,8 +325,7 @@ class Mailbox:
     def _extend(self, message: Message, now: float) -> None:
         """Give a background ask its whole timeout again, as if it had just arrived."""
         timeout_s = self._timeout_s(message)
-        wait_s = min(timeout_s, message.until - now)
-        self._owner.host.on_extended(self._owner, message, wait_s)
+        self._owner.host.on_extended(self._owner, message, min(timeout_s, message.until - now))
         message.came_at = message.deadline - timeout_s
 
     def _plan_notice(self, message: Message, now: float) -> None:
@@ -347,7 +351,7 @@ class Mailbox:
         """Return whether other turns keep an ask waiting, as opposed to an agent that hangs."""
         owner = self._owner
         # Background work can wait for a long turn, if a time limit will end that turn.
-        outlasts_turn = owner.turn and owner.turn.until and PATIENT in (message.options or ())
+        outlasts_turn = owner.turn and owner.turn.until and message.has_option(PATIENT)
         return bool(owner.at_gate or owner.last_active > message.came_at or outlasts_turn)
 
     def refusal_of(self, message: Message) -> QuorateError | None:
@@ -358,7 +362,8 @@ class Mailbox:
         """
         if message in self.parked:
             return self.parked[message]
-        owner, ticket = self._owner, ticket_of(message)
+        owner = self._owner
+        ticket = ticket_of(message)
         if not message.came_at or ticket.deadline == math.inf or owner.paused or not owner.holds:
             return None
         if self._is_advancing(message):
@@ -370,7 +375,7 @@ class Mailbox:
 
     def _error_for(self, message: Message, refusal: Overloaded) -> QuorateError:
         """Return the error for an ask that admission has refused."""
-        if not message.until and WAIT_S in (message.options or ()):
+        if not message.until and message.has_option(WAIT_S):
             # Its caller seemed to have left. If it has not, it must not resend it out of order.
             return Timeout(str(refusal))
         if self._was_full:
@@ -394,16 +399,15 @@ class Mailbox:
 
     def _overflow(self, message: Message) -> int:
         """Return the bytes that a message takes beyond `capacity`, or raise an error of `put`."""
-        cls, is_ask = self._owner.cls, message.kind == "ask"
+        cls = self._owner.cls
+        is_ask = message.kind == "ask"
         is_limited = cls.limits_mailbox and not (is_ask and cls.cls.mailbox_full == "wait")
         if is_limited or self._overflow_bytes >= WAITING_BYTES_MAX:
             self._recount(message.came_at)
         if self._count() < self.capacity:
             return 0
         self._was_full = True
-        is_exempt = (
-            message.kind == "call" or HELD in (message.options or ()) or _is_follower(message)
-        )
+        is_exempt = message.kind == "call" or message.has_option(HELD) or _is_follower(message)
         if is_limited and not is_exempt and self._count() - self._followers >= self.capacity:
             raise self.refuse(f"mailbox_messages_max is {self.capacity}")
         # An ask of this host would take the same memory if it waited anywhere else.

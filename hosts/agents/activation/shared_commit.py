@@ -85,7 +85,7 @@ class CommitSharing:
         if message.is_stored:
             return not self._owner.degraded
         if self.pending is not None and self.pending.is_for_stored:
-            is_behind = BEHIND in (message.options or ())
+            is_behind = message.has_option(BEHIND)
             if not is_behind or (self.pending.has_effects and not self._is_flooded(message)):
                 return False
         method = self._owner.cls.methods.get(message.method)
@@ -124,7 +124,8 @@ class CommitSharing:
 
     def advance(self, error: QuorateError | None) -> None:
         """Forget the commit that has ended. The one that follows it fails with it."""
-        self.pending, self._following = self._following, None
+        self.pending = self._following
+        self._following = None
         if self.pending is not None and error is not None:
             self.pending.abort(error)
         self.hurry()

@@ -64,10 +64,7 @@ class Directory:
 
     def lookup(self, name: str) -> AgentRecord | None:
         """Return the record of a live agent, or None."""
-        record = self._cache.get(name)
-        if record is not None:
-            return record
-        return self._load(name)
+        return self._cache.get(name) or self._load(name)
 
     def _load(self, name: str) -> AgentRecord | None:
         self._misses += 1
@@ -206,7 +203,8 @@ class Directory:
 
     def is_in_backlog(self, name: str) -> bool:
         """Return whether an agent waits behind many others, or was left to the leader."""
-        record, machine = self.peek(name), self._group.machine
+        record = self.peek(name)
+        machine = self._group.machine
         if record is None or not record.lease or self.runs(record) or record.status == "failed":
             return False
         if machine.lease(record.lease) or missing_class(self._hosts.rows.values(), record):
@@ -221,7 +219,8 @@ class Directory:
         self._wanted.append(name)
 
     def _send_wanted(self) -> None:
-        names, self._wanted = self._wanted, []
+        names = self._wanted
+        self._wanted = []
         if leader := self._group.leader:
             for at in range(0, len(names), BATCH_AGENTS):
                 self._group.requests.notify(leader, WANTED, names[at : at + BATCH_AGENTS])

@@ -29,7 +29,6 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.agent_commands import Bindings
-from quorate.core.group.task_set import TaskSet
 from quorate.core.structures.dicts import drop_oldest, totals
 from quorate.hosts.agents.model import failed_starts
 from quorate.hosts.agents.model.failed_agents import end_pause, last_pause, next_pause
@@ -112,8 +111,7 @@ class Restarts(TaskOwner):
     on_left: Callable[[str, int, int], None]
 
     def __post_init__(self) -> None:
-        self._group = self.context.group
-        self._now = self.context.group.clock.monotonic
+        super().__init__(self.context.group, "restart")
         self._times: dict[Incarnation, list[float]] = {}
         self._transient_failures: dict[Incarnation, int] = {}
         self._waiting: dict[str, tuple[int, str]] = {}
@@ -121,7 +119,6 @@ class Restarts(TaskOwner):
         self._repairs: dict[Incarnation, Work] = {}
         self.reasons: dict[Incarnation, tuple[float, str]] = {}
         """The Unix time and the reason of each agent's last failure on this host."""
-        self._tasks = TaskSet(self.context.group.own_loop, "restart")
         self._counts = dict.fromkeys(("restarts", "given_up"), 0)
         self.last: deque[tuple[float, str, str]] = deque(maxlen=RESTARTS_KEPT)
         """(Unix time, agent, reason)"""
@@ -177,7 +174,8 @@ class Restarts(TaskOwner):
 
     def _next_s(self, activation: Activation) -> float | None:
         """Count a restart and return its backoff, or None if the limit is reached."""
-        cls, now = activation.cls.cls, self._now()
+        cls = activation.cls.cls
+        now = self._now()
         life = (activation.name, activation.life)
         times = recent(self._times.get(life, ()), now, cls.restart_window_s)
         wait_s = delay_s(times, now, cls.restarts_max, cls.restart_window_s)
@@ -208,7 +206,8 @@ class Restarts(TaskOwner):
             del self._waiting[name]
 
     def _later(self, activation: Activation, why: str, wait_s: float, *, fresh: bool) -> None:
-        name, epoch = activation.name, activation.epoch
+        name = activation.name
+        epoch = activation.epoch
         self._record_failure(activation, why)
         self.last.append((self._group.clock.wall(), name, why))
         self._tasks.spawn(self._start_again(name, epoch, wait_s, fresh=fresh))
@@ -250,8 +249,7 @@ class Restarts(TaskOwner):
 
     def check(self, name: str) -> None:
         """Raise `Fenced` while the agent waits for its restart, so that its messages wait too."""
-        found = self._waiting.get(name)
-        if found is not None:
+        if found := self._waiting.get(name):
             raise Fenced(f"agent {name!r} is about to restart: {found[1]}")
 
     def repair_of(self, activation: Activation) -> Work | None:
@@ -262,15 +260,17 @@ class Restarts(TaskOwner):
         """Record a successful activation. Earlier restarts still count until their window ends."""
         self.context.error_log.succeeded(_activating(activation.name))
         if self._repairs or self._transient_failures:
-            self._repairs.pop((activation.name, activation.life), None)
-            self._transient_failures.pop((activation.name, activation.life), None)
+            life = (activation.name, activation.life)
+            self._repairs.pop(life, None)
+            self._transient_failures.pop(life, None)
 
     # --- marking as failed ------------------------------------------------------------------------
 
     def _give_up(self, activation: Activation, why: str, *, is_transient: bool = False) -> None:
         """Mark the agent as failed. If its cause `is_transient`, it is restarted after a pause."""
         self._counts["given_up"] += 1
-        name, epoch = activation.name, activation.epoch
+        name = activation.name
+        epoch = activation.epoch
         # A restart would skip an unfinished repair, and would evade a supervisor's policy.
         needs_repair = self._repairs.pop((name, activation.life), None)
         is_supervised = failed_starts.is_supervised(self._group.machine, activation.record)

@@ -162,7 +162,8 @@ class StateCopies:
 
     async def take(self, activation: Activation) -> bool:
         """Add a copy to the current turn's commit. Returns False if the state is too large."""
-        agent, state = activation.agent, activation.state
+        agent = activation.agent
+        state = activation.state
         try:
             rows = await self._rows(state)
         except LimitExceeded:
@@ -173,8 +174,7 @@ class StateCopies:
             memory = codec.encode_value(await agent.on_checkpoint())
         last = newest([await state.read_hidden(place) for place in PLACES])
         number = 1 if last is None else last.number + 1
-        made = StateCopy(number, self._group.clock.wall(), activation.epoch, rows, memory)
-        data = pack(made)
+        data = pack(StateCopy(number, self._group.clock.wall(), activation.epoch, rows, memory))
         if len(data) > BACKUP_BYTES_MAX:
             self._counts["too_large"] += 1
             return False
@@ -210,7 +210,8 @@ class StateCopies:
         Raises `CorruptStorage` if the state stays corrupted, because there is no copy or it is
         invalid too.
         """
-        agent, state = activation.agent, activation.state
+        agent = activation.agent
+        state = activation.state
         last = newest([await state.read_hidden(place) for place in PLACES])
         if last is None:
             still = await self.check(activation)

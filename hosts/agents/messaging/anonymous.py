@@ -78,7 +78,8 @@ class AnonymousAgents:
 
     async def spawn(self, cls: type[AgentHooks], args: dict[str, Any]) -> AgentProxy:
         """See `Agents.spawn`. Raises `StartFailed`, `Refused`."""
-        found, host = self._classes.of(cls), self._activations
+        found = self._classes.of(cls)
+        host = self._activations
         host_id = host.context.host_id
         if len(self._alive) >= ANONYMOUS_AGENTS_MAX:
             raise Refused(f"this host already has {ANONYMOUS_AGENTS_MAX} unnamed agents")
@@ -101,12 +102,9 @@ class AnonymousAgents:
 
     def _tie(self, name: str) -> None:
         """End the agent together with the current turn, or else with the current task."""
-        turn = current_turn.get()
-        if turn is not None:
+        if turn := current_turn.get():
             turn.on_closed.append(lambda: self.end(name))
-            return
-        task = asyncio.current_task()
-        if task is not None:
+        elif task := asyncio.current_task():
             task.add_done_callback(lambda _: self.end(name))
 
     def end(self, name: str) -> None:

@@ -73,13 +73,16 @@ async def through_failovers(
     Its request ID makes that safe. Otherwise the run would fail with the effect unknown.
     """
     now = asyncio.get_running_loop().time
-    began, left_s, failovers = now(), timeout, 0
+    began = now()
+    left_s = timeout
+    failovers = 0
     with OutcomeTracker(converts=True) as outcome:
         while True:
             try:
                 return await attempt(left_s)
             except OutcomeUnknown as error:
-                left_s, failovers = timeout and began + timeout - now(), failovers + 1
+                left_s = timeout and began + timeout - now()
+                failovers = failovers + 1
                 is_own = HOST_LOST in vars(error) and RAISED_IN not in vars(error)
                 if not is_own or failovers > FAILOVERS_MAX or (left_s is not None and left_s <= 0):
                     raise
@@ -127,15 +130,17 @@ class Ask(Protocol):
     ) -> AskHandle: ...
 
 
+@dataclass(eq=False, repr=False)
 class AskRetry:
     """One call, across all its attempts."""
 
-    def __init__(self, target: str, method: str, sent: Named, future: asyncio.Future[Any]) -> None:
-        self.target = target
-        self.method = method
-        self.id: str = sent.get("request_id", "")
-        self.options = sent
-        self.future: asyncio.Future[Any] | None = future
+    target: str
+    method: str
+    options: Named
+    future: asyncio.Future[Any] | None
+
+    def __post_init__(self) -> None:
+        self.id: str = self.options.get("request_id", "")
         self.sent: AskHandle | None = None
         """The latest attempt."""
         self.task: asyncio.Task[None] | None = None
@@ -252,7 +257,9 @@ class AskRetries:
 
         async def attempt(left_s: float | None) -> Any:
             nonlocal first
-            present, first, call.is_backing_off = first, None, False
+            present = first
+            first = None
+            call.is_backing_off = False
             try:
                 if present is None:
                     again = {**sent, "timeout": left_s}
@@ -272,7 +279,8 @@ class AskRetries:
         def attempts(timeout: float | None) -> Awaitable[Any]:
             if retry is None:
                 return through_failovers(attempt, timeout) if OWNER in sent else attempt(timeout)
-            timeout_s, chance = timeout or self._timeout_s, self._rng.random
+            timeout_s = timeout or self._timeout_s
+            chance = self._rng.random
             return retry.request(attempt, request_id=call.id, timeout_s=timeout_s, chance=chance)
 
         answer = partial(resend, attempts, timeout=options.get("timeout"))

@@ -29,8 +29,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.fingerprints import CALLER
 from quorate.core.group.namespaces import RECEIPTS
-from quorate.core.group.task_set import TaskSet
-from quorate.core.machine import commands, results
+from quorate.core.machine import commands
 from quorate.core.machine.large_values import references_in, size_of
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.structures.dicts import drop_oldest
@@ -65,6 +64,7 @@ from quorate.hosts.agents.model.durable_message import (
     target_of,
     waits,
 )
+from quorate.hosts.agents.model.group_rows import result_of, still_absent, transact
 from quorate.hosts.agents.model.message import (
     BEHIND,
     MESSAGE_BYTES,
@@ -154,7 +154,8 @@ NAMES_SHOWN_MAX: Final = 3
 
 async def start_recipient(context: AgentContext, starts: Starts) -> None:
     """Start the agent of a stored message. If that fails, the message waits for another starter."""
-    now, timeout_s = context.group.clock.monotonic, context.settings.timeout_s
+    now = context.group.clock.monotonic
+    timeout_s = context.settings.timeout_s
     with suppress(QuorateError):
         await until_answered(lambda: starts(now() + timeout_s))
 
@@ -165,8 +166,8 @@ class GuaranteedSender(TaskOwner):
     def __init__(
         self, context: AgentContext, parts: AgentParts, ask: Ask, router: MessageRouter
     ) -> None:
+        super().__init__(context.group, "guaranteed delivery")
         self._context = context
-        self._group = context.group
         self._directory = parts.directory
         self._classes = parts.classes
         self._ask = ask
@@ -177,7 +178,6 @@ class GuaranteedSender(TaskOwner):
         """Stands for the sender in the keys of tells that no agent sends."""
         self._room: dict[str, tuple[int, float]] = {}
         """Stored queue -> (the bytes that it can still take, the earliest time of its next scan)"""
-        self._tasks = TaskSet(context.group.own_loop, "guaranteed delivery")
         self._queues = TellQueues(
             self._group, self._attempt, self._on_ended, self._tasks.spawn, router.last_id
         )
@@ -200,7 +200,8 @@ class GuaranteedSender(TaskOwner):
         if self._stopped:
             raise Stopped("the host is stopped or stopping")
         refuse_if_replaced()
-        turn, known = current_turn.get(), NO_TYPE_INFO
+        turn = current_turn.get()
+        known = NO_TYPE_INFO
         if KNOWN in options:
             options, known = split_type_info(options, args, kwargs)
         body = wire.encode_call(args, kwargs, method)
@@ -286,7 +287,8 @@ class GuaranteedSender(TaskOwner):
     def _add(
         self, buffer: TurnBuffer, key: str, message: DurableMessage, on_stored: Callable[[], None]
     ) -> None:
-        tell, size_bytes = OutboxEntry(key, on_stored), len(message.body)
+        tell = OutboxEntry(key, on_stored)
+        size_bytes = len(message.body)
         is_current = self._group.machine.command_version >= SAFE_DEFAULTS_VERSION
         if is_current and (size_bytes > INLINE_BYTES_MAX or buffer.must_upload(size_bytes)):
             tell.prepare = partial(self._upload, key, message)
@@ -299,7 +301,8 @@ class GuaranteedSender(TaskOwner):
         """Commit a turn's tells to an agent now. Return that commit, if there are any."""
         if not (turn.recipients and turn.can_write and (tells := turn.recipients.get(target))):
             return None
-        holder, turn.recipients[target] = activation_of(turn), []
+        holder = activation_of(turn)
+        turn.recipients[target] = []
         holder.state.begin(turn).take_back({key for key, *_ in tells})
         commit = holder.sharing.release(turn)
         # An earlier ask to this agent may wait for the same commit, and must not see these tells.
@@ -313,12 +316,12 @@ class GuaranteedSender(TaskOwner):
 
     async def release_before_stop(self, target: str, until: float) -> None:
         """Give an agent the running turn's tells, which would otherwise start it again."""
-        turn, now = current_turn.get(), self._group.clock.monotonic
+        turn = current_turn.get()
         if turn and self.joins_commit(target) and (commit := self.release_tells(turn, target)):
             keys = [tell.key for tell in commit.buffer.outgoing if target_of(tell.key) == target]
             await commit.ended.wait()
-            until = min(now() + BEFORE_STOP_S, (now() + until) / 2)
-            while self._is_pending(keys[-1]) and now() < until:  # noqa: ASYNC110 - no event
+            until = min(self._now() + BEFORE_STOP_S, (self._now() + until) / 2)
+            while self._is_pending(keys[-1]) and self._now() < until:  # noqa: ASYNC110 - no event
                 await asyncio.sleep(BEFORE_STOP_S / 50)
 
     def _next_key(self, target: str, life: int, epoch: int, body: bytes, options: Named) -> str:
@@ -344,21 +347,23 @@ class GuaranteedSender(TaskOwner):
         options, known = split_type_info(options, args, kwargs)
         if error := self._directory.class_error(target, known.kind):
             raise error
-        body, receipt = wire.encode_call(args, kwargs, method), options[RECEIPT]
+        body = wire.encode_call(args, kwargs, method)
+        receipt = options[RECEIPT]
         key = self._next_key(target, self._process, 0, body, options)
         (stored,), _ = await self._group.large.store(line_of(key), [""], [body], INLINE_BYTES_MAX)
         sender = Sender(self._context.host_id)
         data = self.stored_form(sender, method, stored, options, known).encode()
-        life, earlier = self._life_of(target), self._group.machine.kv_get(receipt, RECEIPTS)
-        is_new = commands.compare(receipt, "exists", "=", False, RECEIPTS)
+        life = self._life_of(target)
+        earlier = self._group.machine.kv_get(receipt, RECEIPTS)
+        is_new = still_absent(receipt, RECEIPTS)
         if earlier and "delivery" not in options and 0 < _recipient_life(earlier.value) < life:
             is_new = commands.compare(receipt, "mod", "=", earlier.mod_revision, RECEIPTS)
         put = commands.put(key, codec.dumps([0, data]), ns=AGENT_MESSAGES)
         command = commands.txn([is_new], [put, _put_receipt(options, life)])
         if stored is not body:
             command = commands.with_uploads([stored], command)
-        _, _, answer = await self._group.propose(command, len(data) + MESSAGE_BYTES, None)
-        if results.raise_for(answer, f"a tell to agent {target!r}")[1]:
+        size_bytes = len(data) + MESSAGE_BYTES
+        if await transact(self._group, command, size_bytes, None, f"a tell to agent {target!r}"):
             self._on_stored(("", target, rank_in(options)), key, known.starts)
             has_changed = target in self._starting or self._life_of(target) != life
             if has_changed and not (self._stopped or precedes_stop(self._group.machine, key)):
@@ -398,8 +403,9 @@ class GuaranteedSender(TaskOwner):
         """Take room in a stored queue, or return False. It is scanned only when it may be full."""
         room_bytes, recount_at = self._room.pop(line, (UNCHECKED_BYTES, 0.0))
         drop_oldest(self._room, LINES_KNOWN_MAX - 1)
-        if room_bytes <= 0 and (now := self._group.clock.monotonic()) >= recount_at:
-            room_bytes, recount_at = LINE_BYTES_MAX, now
+        if room_bytes <= 0 and (now := self._now()) >= recount_at:
+            room_bytes = LINE_BYTES_MAX
+            recount_at = now
             for row in self._group.machine.kv_rows(line, AGENT_MESSAGES, step=PAGE_ROWS):
                 room_bytes -= len(row.value) + MESSAGE_BYTES
                 room_bytes -= sum(map(size_of, references_in(row.value)))
@@ -417,7 +423,7 @@ class GuaranteedSender(TaskOwner):
             self._queues.send_ahead(*line)
         if (stored := self.stored.get(line)) is not None:
             if self._is_pending(stored[0]):
-                message.options = {**(message.options or {}), BEHIND: list(stored)}
+                message.set_option(BEHIND, list(stored))
             else:
                 del self.stored[line]
 
@@ -523,7 +529,7 @@ class GuaranteedSender(TaskOwner):
         key = f"{target}*client*{id_[-8:].encode().hex()}{letter_id(id_)}"
         record = self._directory.peek(target)
         command = commands.txn(
-            [commands.compare(key, "exists", "=", False, ns=AGENT_MESSAGES)],
+            [still_absent(key, AGENT_MESSAGES)],
             [
                 list_as_dead(durable, key, record.kind if record else ""),
                 commands.put(
@@ -531,10 +537,13 @@ class GuaranteedSender(TaskOwner):
                 ),
             ],
         )
-        _, _, answer = await self._group.propose(
-            command, len(durable.body) + len(durable.why), None
+        await result_of(
+            self._group,
+            command,
+            len(durable.body) + len(durable.why),
+            None,
+            f"keep a dead letter for agent {target!r}",
         )
-        results.raise_for(answer, f"keep a dead letter for agent {target!r}")
 
     # --- shutdown ---------------------------------------------------------------------------------
 

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import QuorateError, Timeout, Unavailable
 from quorate.core.group.rpc import Reply
-from quorate.core.group.task_set import TaskSet
 from quorate.hosts.agents.model.classes import CodeNeed
 from quorate.hosts.agents.model.message import MIN_VERSION, NO_CODE, STRANDED, Message
 from quorate.hosts.agents.model.task_owner import TaskOwner
@@ -54,9 +53,7 @@ class CodeSearch(TaskOwner):
     migration: MigrationSource
 
     def __post_init__(self) -> None:
-        self._group = self.context.group
-        self._now = self._group.clock.monotonic
-        self._tasks = TaskSet(self._group.own_loop, "find code")
+        super().__init__(self.context.group, "find code")
         self._watched: set[Activation] = set()
         self._moving: set[str] = set()
         self._offered: dict[str, CodeNeed] = {}
@@ -74,7 +71,7 @@ class CodeSearch(TaskOwner):
         error = None
         method = activation.cls.methods.get(message.method)
         # A durable method starts its run, which can wait for longer than a message.
-        if not (method and method.durable) and NO_CODE not in (message.options or ()):
+        if not (method and method.durable) and not message.has_option(NO_CODE):
             need = _need_of(message)
             if self._unoffered.get((activation.record.kind, need)) != self.parts.hosts.changes:
                 error = activation.cls.lacks(need)
@@ -112,8 +109,8 @@ class CodeSearch(TaskOwner):
                     continue
                 else:
                     mark = STRANDED if need.version > activation.cls.cls.version else NO_CODE
-                if message in mailbox.parked and mark not in (message.options or ()):
-                    message.options = {**(message.options or {}), mark: True}
+                if message in mailbox.parked and not message.has_option(mark):
+                    message.set_option(mark, True)
                     is_changed = True
             if is_changed:
                 mailbox.unpark()

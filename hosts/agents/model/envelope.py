@@ -221,8 +221,7 @@ def of_message(message: Message, sender: Sender, target: str, epoch: int, now: f
     # Hosts share no monotonic clock, so the deadline travels as the time that is left.
     left_ms = max(1, int((message.deadline - now) * 1000))
     if message.until:
-        assert message.options is not None
-        message.options = {**message.options, WAIT_S: message.until - now}
+        message.set_option(WAIT_S, message.until - now)
     return [
         ASK if message.kind == "ask" else TELL,
         message.id,
@@ -274,7 +273,8 @@ def shortened_trace(trace: str, chars_max: int = TRACEBACK_CHARS_MAX) -> str:
     """Fit a traceback into `chars_max`. Long messages are cut first, and then the outer frames."""
     if len(trace) <= chars_max:
         return trace
-    start, keep = '  File "', FRAME_END_CHARS
+    start = '  File "'
+    keep = FRAME_END_CHARS
     frames = (
         section if len(section) <= 3 * keep else f"{section[:keep]} [truncated] {section[-keep:]}"
         for section in trace.split(start)
@@ -368,7 +368,8 @@ def _own_error(
             text, type=str(details.get("type", "")), traceback=str(details.get("traceback", ""))
         )
     if known is Moved:
-        host, epoch = details.get("host", ""), details.get("epoch", 0)
+        host = details.get("host", "")
+        epoch = details.get("epoch", 0)
         return Moved(text, host=str(host), epoch=epoch if type(epoch) is int else 0)
     if known is errors.Refused and type(details.get("present")) is int:
         return errors.CompareFailed(text, details["present"])

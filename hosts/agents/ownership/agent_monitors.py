@@ -43,8 +43,7 @@ class DownNotices(Deliveries):
         if came:
             self._load_again(came)
         for watcher, seq, _, _ in downs:
-            record = self._group.machine.agent(watcher)
-            if record is not None and self._this_host.placed_here(record):
+            if self._local_record(watcher):
                 self.schedule.add(watcher, seq, AT_ONCE_MS)
                 self._check_soon()
 
@@ -66,7 +65,8 @@ class DownNotices(Deliveries):
         if turn is None or row is None:
             raise UsageError("an on_down notice must be handled in a turn")
         turn.marks.append(["down", row.seq])
-        args, holder = (row.target, self.explain(row.reason)), turn.activation
+        args = (row.target, self.explain(row.reason))
+        holder = turn.activation
         if not delivery.why_dead:
             turn.advance(RUNNING)
             await agent.on_down(*args)

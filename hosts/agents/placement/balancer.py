@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import QuorateError, Timeout
 from quorate.core.group.group import Group
-from quorate.core.group.task_set import TaskSet
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import NO_TIMER
@@ -76,9 +75,8 @@ class Balancer(TaskOwner):
     move: MoveAgent
 
     def __post_init__(self) -> None:
-        self._now = self.group.clock.monotonic
+        super().__init__(self.group, "balancer")
         self._timer = NO_TIMER
-        self._tasks = TaskSet(self.group.own_loop, "balancer")
         self._hosts: frozenset[tuple[str, int, bool]] = frozenset()
         self._calm_since: float | None = None
         self._levelled: frozenset[str] = frozenset()
@@ -93,7 +91,7 @@ class Balancer(TaskOwner):
         self._after: dict[int, str] = {}
         """Lease -> the last agent that was considered."""
         self._counts: dict[str, int] = dict.fromkeys(("looks", "moved", "failed"), 0)
-        self._why = Counter[str]()
+        self._why: Counter[str] = Counter()
         self.group.requests.handle(IN_USE, self._on_in_use)
 
     # --- lifecycle --------------------------------------------------------------------------------
@@ -126,7 +124,8 @@ class Balancer(TaskOwner):
             return False
         now = self._now()
         if hosts != self._hosts or self._calm_since is None:
-            self._hosts, self._calm_since = hosts, now
+            self._hosts = hosts
+            self._calm_since = now
             self._hot.clear()
         return now - self._calm_since >= CALM_S
 

@@ -19,7 +19,6 @@ from quorate.core.calls.background_calls import begin_background, end_background
 from quorate.core.calls.retry import Retry
 from quorate.core.calls.retry_policy import after_failure
 from quorate.core.errors import QuorateError, StorageFull, TooManyCrashes
-from quorate.core.group.task_set import TaskSet
 from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.values.value_checks import writable
@@ -65,8 +64,8 @@ class Deliveries(TaskOwner):
     """Whether the work must stay behind the earlier messages of the agent that caused it."""
 
     def __init__(self, context: AgentContext, this_host: DeliveryHost) -> None:
+        super().__init__(context.group, "delivery")
         self._context = context
-        self._group = context.group
         self._this_host = this_host
         self.schedule = DueQueue()
         self._changed: dict[str, bool] = {}
@@ -74,7 +73,6 @@ class Deliveries(TaskOwner):
         self._queue = FairQueue()
         self._timer = NO_TIMER
         self._soon = False
-        self._tasks = TaskSet(context.group.own_loop, "delivery")
         self._counts = dict.fromkeys(("done", "failed", "put_off", "told"), 0)
 
     # --- methods for subclasses -------------------------------------------------------------------
@@ -97,6 +95,11 @@ class Deliveries(TaskOwner):
     def _binding(self, name: str) -> AgentRecord | None:
         return self._group.machine.agent(name)
 
+    def _local_record(self, name: str) -> AgentRecord | None:
+        """Return the record of an agent that is placed on this host."""
+        record = self._group.machine.agent(name)
+        return record if record and self._this_host.placed_here(record) else None
+
     def _retry_of(self, delivery: Delivery, error: BaseException) -> Retry | None:
         """Return the policy for this error. None: the work has no attempts, and is never dead."""
         return None
@@ -109,10 +112,13 @@ class Deliveries(TaskOwner):
         work = self._work_of(delivery)
         return crashes.guard(activation, work, f"the {self.what}", suspect=delivery.suspect)
 
+    def _is_stored(self, delivery: Delivery) -> bool:
+        """Return whether the replicated state still has the work, with the same due time."""
+        return self._due(delivery.name, delivery.key) == delivery.due_ms
+
     def _may_start(self, delivery: Delivery) -> bool:
         """Return whether the turn of an attempt is still to do the work."""
-        has = self.schedule.has(delivery)
-        return has and self._due(delivery.name, delivery.key) == delivery.due_ms
+        return self.schedule.has(delivery) and self._is_stored(delivery)
 
     def _enqueue(self, delivery: Delivery, activation: Activation, message: Message) -> int:
         """Put an attempt into the mailbox, and return how many may be there. Raises `Fenced`."""
@@ -159,7 +165,8 @@ class Deliveries(TaskOwner):
         return local
 
     def _load_again(self, names: Iterable[str]) -> None:
-        taken, changed = set(self._group.machine.agent_taken), self._changed
+        taken = set(self._group.machine.agent_taken)
+        changed = self._changed
         for name in names:
             changed[name] = name in taken or changed.get(name, False)
         self._check_soon()
@@ -202,7 +209,7 @@ class Deliveries(TaskOwner):
         for delivery in due:
             queue.add(delivery)
         if queue.is_blocked:
-            queue.release_slow(self._group.clock.monotonic(), self._is_busy)
+            queue.release_slow(self._now(), self._is_busy)
         for _ in range(DELIVERIES_PER_CHECK_MAX):
             delivery = queue.pop()
             if delivery is None:
@@ -221,14 +228,14 @@ class Deliveries(TaskOwner):
 
     def _load(self, name: str) -> None:
         """Load an agent's stored work if the agent is on this host."""
-        record = self._group.machine.agent(name)
-        if record is None or not self._this_host.placed_here(record):
-            self.schedule.drop(name)
-        else:
+        if record := self._local_record(name):
             self.schedule.set(name, self._standing(record))
+        else:
+            self.schedule.drop(name)
 
     def _plan(self) -> None:
-        group, at_ms = self._group, self.schedule.next_at_ms()
+        group = self._group
+        at_ms = self.schedule.next_at_ms()
         left_s = math.inf if at_ms is None else (at_ms - self.now_ms()) / 1000
         if not self._this_host.valid() and (left_s <= 0 or self._queue.is_blocked):
             self._timer = group.scheduler.call_later(NO_LEASE_CHECK_S, self._deliver_due)
@@ -312,7 +319,7 @@ class Deliveries(TaskOwner):
             self._on_undelivered(delivery, error)
             return
         delivery.message = message
-        self._queue.started(delivery.name, self._group.clock.monotonic(), limit)
+        self._queue.started(delivery.name, self._now(), limit)
 
     def _note_failure(self, delivery: Delivery, error: BaseException) -> None:
         # Work that left with its agent has not kept failing, even if the agent comes back.
@@ -341,16 +348,17 @@ class Deliveries(TaskOwner):
         self._queue.ended(delivery.name)
         delivery.message = None
         if delivery.guard is not None:
-            if self._due(delivery.name, delivery.key) != delivery.due_ms:
+            if not self._is_stored(delivery):
                 delivery.guard.finish()
             delivery.guard.pause()
-        if delivery.failures and self._due(delivery.name, delivery.key) != delivery.due_ms:
+        if delivery.failures and not self._is_stored(delivery):
             self._spawn(
                 failure_counts.delete(self._group, self._count_key(delivery)), "failure count"
             )
         self._refresh(delivery)
         delivery.needs_space = isinstance(error, StorageFull)
-        turn, error_log = attempt.turn, self._context.error_log
+        turn = attempt.turn
+        error_log = self._context.error_log
         attempt.turn = None  # the turn's message refers to the attempt
         if error is None:
             error_log.succeeded(self._subject(delivery))
@@ -398,7 +406,8 @@ class Deliveries(TaskOwner):
             self._spawn(
                 failure_counts.write(self._group, key, failures, resume_ms), "failure count"
             )
-        delivery.failures, delivery.undelivered = failures, 0
+        delivery.failures = failures
+        delivery.undelivered = 0
         if wait_s is None:
             self.give_up(delivery, error)
         self.schedule.again(delivery, resume_ms)

@@ -181,7 +181,8 @@ class Reminders(Deliveries):
             raise UsageError("a reminder must fire in a turn")
         later = due_times.after_firing(row, self.now_ms())
         turn.marks.append(["reminded", row.id, row.due_ms, later.due_ms])
-        holder, wall_ms = turn.activation, self._group.time.to_wall_ms(row.due_ms)
+        holder = turn.activation
+        wall_ms = self._group.time.to_wall_ms(row.due_ms)
         brought = metadata.kept(self._group, holder, row)
         if not delivery.why_dead:
             data = codec.read_value(row.data, "reminder", row.id) if row.data else None
@@ -210,13 +211,9 @@ async def fire(turn: Turn, agent: AgentHooks, fired: Fired, data: Any, brought: 
     """Call `on_reminder` with the request ID of this firing and the trace context `brought`."""
     holder = turn.activation
     id_ = fitting_id(f"{holder.name}/{holder.life}/{fired.id}/{round(fired.due * 1000)}")
-    token = current_firing.set(fired)
-    try:
-        with working(holder, "on_reminder", brought, id_):
-            turn.advance(RUNNING)
-            await agent.on_reminder(fired.id, data)
-    finally:
-        current_firing.reset(token)
+    with current_firing.set(fired), working(holder, "on_reminder", brought, id_):
+        turn.advance(RUNNING)
+        await agent.on_reminder(fired.id, data)
 
 
 def _mark(marks: list[Mark], mark: Mark) -> None:

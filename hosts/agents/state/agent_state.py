@@ -291,8 +291,7 @@ class AgentState(PublicApi, TypedKeys):
                 await wait_for_earlier_turns()
         if not self._progress.keyspace.whole or self._progress.in_doubt:
             await self._reads.bring(full, self._plane.until(options.get("timeout")))
-        state = self._reads.state_of(full, kind)
-        return buffer.operate(full, kind, op, args, state, requested)
+        return buffer.operate(full, kind, op, args, self._reads.state_of(full, kind), requested)
 
     # --- reading ----------------------------------------------------------------------------------
 
@@ -528,12 +527,14 @@ class AgentState(PublicApi, TypedKeys):
 
     async def read_hidden(self, key: str) -> bytes | None:
         """Read an internal key that is stored next to the agent's own keys."""
-        full, until = self._keys.prefix + key, self._plane.until(None)
+        full = self._keys.prefix + key
+        until = self._plane.until(None)
         return (await self._reads.view(full, "local", self._mine(), None, until)).value
 
     async def read_before_turn(self, full: str) -> bytes | None:
         """Read a key, given with its prefix, without the current turn's own writes."""
-        earlier, until = self._writing(full).earlier, self._plane.until(None)
+        earlier = self._writing(full).earlier
+        until = self._plane.until(None)
         return (await self._reads.view(full, "latest", earlier, None, until)).value
 
     async def write_hidden(self, key: str, data: bytes) -> None:

@@ -6,6 +6,7 @@ import heapq
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
+from dataclasses import dataclass
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
@@ -137,7 +138,8 @@ class StateReads:
     async def _newest(
         self, key: str, level: ReadLevel, buffer: TurnBuffer | None, until: float, among: Among
     ) -> View:
-        progress, core = self._progress, self._core
+        progress = self._progress
+        core = self._core
         if buffer is not None:
             found, value = buffer.shown(key)
             if found:
@@ -168,7 +170,8 @@ class StateReads:
 
     def _view_here(self, key: str) -> View:
         """Read this host's copy. A small strong value is cached, since only the agent writes it."""
-        progress, core = self._progress, self._core
+        progress = self._progress
+        core = self._core
         views = progress.strong_views
         if views is None or progress.holder.degraded or self._plane.replica.read(core.name, key):
             return core.view(key)
@@ -262,8 +265,7 @@ class StateReads:
         found, newest = buffer.shown(key)
         view = written(newest, version) if found else core.view(key)
         if with_large_value(self._plane.group.machine, view).value != read:
-            stamp = self._plane.replica.hlc.now(view.stamp)
-            new = StrongRecord(stamp, value, version)
+            new = StrongRecord(self._plane.replica.hlc.now(view.stamp), value, version)
             self._plane.shadowed.report_ignored(core.name, key, view, new)
 
     def state_of(self, key: str, kind: str) -> CrdtState | None:
@@ -330,15 +332,13 @@ MORE_KEYS: Final = 64
 """The number of extra keys to fetch, because some are internal."""
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class StateListing:
     """Lists the keys of one activation."""
 
-    __slots__ = ("_listing", "_progress", "_reads")
-
-    def __init__(self, progress: Progress, listing: Listing, reads: StateReads) -> None:
-        self._progress = progress
-        self._listing = listing
-        self._reads = reads
+    _progress: Progress
+    _listing: Listing
+    _reads: StateReads
 
     async def keys(
         self,

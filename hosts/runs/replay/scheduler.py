@@ -11,6 +11,7 @@ import asyncio
 import sys
 from collections.abc import Callable, Coroutine
 from contextvars import Context, ContextVar, copy_context
+from dataclasses import dataclass
 from functools import partial
 from itertools import chain, islice
 from types import FrameType
@@ -71,6 +72,7 @@ def outside_context() -> Context:
     return context
 
 
+@dataclass(eq=False, repr=False)
 class BodyScheduler:
     """The tasks and callbacks of one execution of a body.
 
@@ -82,14 +84,12 @@ class BodyScheduler:
             the seconds, whether it is a sleep, and the callback, and returns the handle.
     """
 
-    def __init__(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        now: Callable[[], float],
-        on_io: Callable[[], None],
-        on_timer: Callable[[float, bool, Callable[[], object]], Request],
-    ) -> None:
-        self.now = now
+    _loop: asyncio.AbstractEventLoop
+    now: Callable[[], float]
+    _on_io: Callable[[], None]
+    _on_timer: Callable[[float, bool, Callable[[], object]], Request]
+
+    def __post_init__(self) -> None:
         self.inside = self.closed = False
         self.current: BodyTask | None = None
         self.starting: BodyTask | None = None
@@ -99,9 +99,6 @@ class BodyScheduler:
         self.io_s = 0.0
         """How long tasks have waited for real I/O. The body resets it."""
         self.on_task_error: Callable[[BodyTask, BaseException], None] = lambda strand, error: None
-        self._loop = loop
-        self._on_io = on_io
-        self._on_timer = on_timer
         self._ready: list[ReadyCallback] = []
         self._rounds = self._created = 0
         self._held: list[asyncio.Future[None]] = []
@@ -120,7 +117,7 @@ class BodyScheduler:
             "call_at": self._call_at,
             "create_future": self._create_future,
         }
-        self._hooks = LoopPatch(loop, methods, self._create_task)
+        self._hooks = LoopPatch(self._loop, methods, self._create_task)
 
     # --- running ----------------------------------------------------------------------------------
 
@@ -142,8 +139,7 @@ class BodyScheduler:
     def push(self, callback: Callback, *args: Any, first: bool = False) -> None:
         """Add a callback to the body's queue."""
         self._rounds = 0
-        ready = ReadyCallback(callback, args, None)
-        self._ready.insert(0 if first else len(self._ready), ready)
+        self._ready.insert(0 if first else len(self._ready), ReadyCallback(callback, args, None))
 
     def settle(self) -> bool:
         """Run queued callbacks. Returns False if they must go on after a turn of the loop.
@@ -182,7 +178,8 @@ class BodyScheduler:
     def run_started(self) -> None:
         """Restore the loop and start those tasks, which saves each step a turn of the loop."""
         self._hooks.remove()
-        started, self._started = self._started, []
+        started = self._started
+        self._started = []
         for ready in started:
             ready.run()
 
@@ -192,7 +189,8 @@ class BodyScheduler:
         return bool(self._ready)
 
     def _run_round(self) -> None:
-        batch, self._ready = self._ready, []
+        batch = self._ready
+        self._ready = []
         for ready in batch:
             first = len(self._ready)
             ready.run()
@@ -217,7 +215,8 @@ class BodyScheduler:
     def close(self) -> None:
         """Hand what is left to the loop. Tasks that outlive the body are ordinary ones."""
         self.closed = True
-        ready, self._ready = self._ready, []
+        ready = self._ready
+        self._ready = []
         for one in ready:
             self._loop.call_soon(one.run, context=Context())
         self._open_gates()
@@ -242,7 +241,8 @@ class BodyScheduler:
         return True
 
     def _open_gates(self) -> None:
-        held, self._held = self._held, []
+        held = self._held
+        self._held = []
         for gate in held:
             if not gate.done():
                 gate.set_result(None)
@@ -312,7 +312,9 @@ class BodyScheduler:
             self.io_order = digest(f"{self.io_order} {strand.id}")
 
     def _create_task(self, loop: Any, coroutine: Any, **options: Any) -> Any:
-        parent, caller, context = self.current, _frame(1), options.get("context")
+        parent = self.current
+        caller = _frame(1)
+        context = options.get("context")
         mine = _owner.get() if context is None else context.get(_owner)
         if parent is None or mine is not self or self.closed or not asyncio.iscoroutine(coroutine):
             return self._plain_task(coroutine, options)
@@ -342,7 +344,8 @@ class BodyScheduler:
                 self._by_task[task] = strand
         finally:
             self.starting = None
-        strand.task, self._strands[strand.id] = task, strand
+        strand.task = task
+        self._strands[strand.id] = strand
         return task
 
     def _plain_task(self, coroutine: Any, options: dict[str, Any]) -> Any:
@@ -405,8 +408,11 @@ class BodyScheduler:
         return timer
 
     def _create_future(self) -> asyncio.Future[Any]:
-        future, strand, caller = self._hooks.plain("create_future")(), self.current, _frame(1)
-        module, name = module_of(caller), caller.f_code.co_name
+        future = self._hooks.plain("create_future")()
+        strand = self.current
+        caller = _frame(1)
+        module = module_of(caller)
+        name = caller.f_code.co_name
         if (
             strand is None
             or not module.startswith(("asyncio.", "anyio."))

@@ -12,6 +12,7 @@ import math
 import sys
 from collections.abc import Callable, Coroutine, Mapping
 from contextvars import Context
+from dataclasses import dataclass
 from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded
@@ -45,6 +46,7 @@ def _wait_key(kind: Kind, message: str, previous_step: str) -> str:
     return f"{kind} {message} {previous_step}"
 
 
+@dataclass(eq=False, repr=False)
 class Sequencer:
     """Drives one execution of a body.
 
@@ -56,20 +58,17 @@ class Sequencer:
         executor: Without one, the execution ends when the replay is over.
     """
 
-    def __init__(
-        self,
-        history: History,
-        version: int,
-        code: int,
-        now: Callable[[], float],
-        executor: Executor | None,
-    ) -> None:
+    _history: History
+    _version: int
+    _code: int
+    _now: Callable[[], float]
+    _executor: Executor | None
+
+    def __post_init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._history, self._executor, self._now = history, executor, now
-        self._version, self._code = version, code
         self.failures = TaskFailures()
-        self.scheduler = BodyScheduler(self._loop, now, self.wake, self._timer)
-        history.is_other_task = self.scheduler.is_other_task
+        self.scheduler = BodyScheduler(self._loop, self._now, self.wake, self._timer)
+        self._history.is_other_task = self.scheduler.is_other_task
         self.outcome: asyncio.Future[Outcome] = self._loop.create_future()
         self.marks: dict[str, bytes | None] = {}
         """Rows that must be written, or with None erased, before new work starts."""
@@ -89,7 +88,7 @@ class Sequencer:
         """Whether the body has received its cancellation."""
         self.last_timeout = 0
         """The row of the last asyncio timeout that fired."""
-        self.moved_at = now()
+        self.moved_at = self._now()
         """When the body last got a result, or went on after real I/O."""
         self._main: BodyTask
         self._new: dict[Request, None] = {}
@@ -107,7 +106,7 @@ class Sequencer:
         self._cancellation: Request | None = None
         self._stalled_at: float | None = None
         self._wake_timer = NO_TIMER
-        self._max_wait = ReplayTimeout(history, is_bounded=executor is None)
+        self._max_wait = ReplayTimeout(self._history, is_bounded=self._executor is None)
         self._scheduled = self._has_unrecorded_timeout = False
         self._last: Outcome | None = None
         """The outcome of a cancelled main task, while other tasks still clean up."""
@@ -166,14 +165,19 @@ class Sequencer:
     ) -> Request:
         """Create a request, to be completed and passed to `ask`."""
         request = Request(loop=self._loop)
-        request.kind, request.name, request.of = kind, name, of
+        request.kind = kind
+        request.name = name
+        request.of = of
         request.seconds = None if seconds is None else min(seconds, FOREVER_MS / 2000)
         return request
 
     def ask(self, request: Request) -> None:
         """Match a request of the body with its row, or queue it as new work."""
-        scheduler, history, before = self.scheduler, self._history, last_step.get()
-        strand, call = scheduler.current, request.call
+        scheduler = self.scheduler
+        history = self._history
+        before = last_step.get()
+        strand = scheduler.current
+        call = request.call
         before = OWN if call and call.is_implicit else before
         if strand is None:  # a task that bypassed the task factory
             strand = self._main
@@ -181,8 +185,10 @@ class Sequencer:
             self.wake()
         # The arguments of a task that does I/O itself may differ because the world has changed.
         unordered = call is not None and history.raced and not strand.did_io
-        request.asked_at, request.io_count = self._now(), scheduler.io_count
-        request.strand_id, request.follows_io = strand.id, strand.did_io
+        request.asked_at = self._now()
+        request.io_count = scheduler.io_count
+        request.strand_id = strand.id
+        request.follows_io = strand.did_io
         request.origin = StepRow(
             0,
             0,
@@ -240,9 +246,11 @@ class Sequencer:
 
     def _timer(self, seconds: float, is_sleep: bool, fire: Callable[[], object]) -> Request:
         request = self.request("timer", seconds=max(0.0, seconds))
-        request.is_sleep, request.fire = is_sleep, fire
+        request.is_sleep = is_sleep
+        request.fire = fire
         if is_sleep:
-            request.sleep_id, request.has_rivals = self._sleep_id, self.scheduler.task_count > 1
+            request.sleep_id = self._sleep_id
+            request.has_rivals = self.scheduler.task_count > 1
         request.is_expired = (seconds <= 0 or self._is_overdue) and not is_sleep
         if self._is_overdue and seconds <= 0:
             self._expired_waits.append(request)
@@ -310,7 +318,8 @@ class Sequencer:
         return False
 
     def _advance_live(self, executor: Executor) -> bool:
-        cancellation, expired = self._cancellation, self._expired_waits
+        cancellation = self._cancellation
+        expired = self._expired_waits
         if cancellation is not None and not self.cancelled:
             starts = [] if cancellation in self._started else [cancellation]
         else:
@@ -358,14 +367,17 @@ class Sequencer:
         return True
 
     def _deliver(self, request: Request, row: StepRow | None) -> None:
-        history, scheduler, self.moved_at = self._history, self.scheduler, self._now()
+        history = self._history
+        scheduler = self.scheduler
+        self.moved_at = self._now()
         self._started.pop(request, None)
         is_relevant = self._receives or request.kind == "receive"
         self.final_timeout = self._timeout_of_receives(request, row) if is_relevant else None
         if row is None:
             scheduler.io_count += 1
         else:
-            self._stalled_at, scheduler.io_s = None, 0.0
+            self._stalled_at = None
+            scheduler.io_s = 0.0
             history.position = max(history.position, row.number)
             if row.before != OWN:
                 history.after_step = history.position
