@@ -190,7 +190,7 @@ class Approvals:
     async def _winner(self, ask: Approval) -> Letter | None:
         key = step_key(ask.run, f"={await self._id(ask)}")
         row = self._activation.group.machine.kv_get(key, MAIL)
-        return row and codec.decode_value(codec.loads(row.value)[1])
+        return None if row is None else codec.decode_value(codec.loads(row.value)[1])
 
 
 def _name(ask: Approval) -> str:

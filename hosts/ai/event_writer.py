@@ -74,7 +74,7 @@ class Reporter(AbstractCapability[Any]):
 
     def __init__(self, tools: Sequence[object], exchanges: Sequence[str]) -> None:
         run = current_run.get()
-        self._channel = run.events() if run else None
+        self._channel = None if run is None else run.events()
         self._request = ModelRequestParameters()
         self._exchanges = exchanges
         self._counts: Counter[str] = Counter()

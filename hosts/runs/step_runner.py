@@ -301,7 +301,7 @@ class StepRunner:
                 if task.cancelling():  # reliable, because no user code runs in this task
                     raise asyncio.CancelledError from error
                 self._group.failures.attempt_failed(self.describe(job), error)
-                if retry and not job.has_returned:
+                if retry is not None and not job.has_returned:
                     after = after_failure(error, job.failures, retry, self._group.rng.random())
                     if after.wait_s is not None:
                         resume_at = self._now() + after.wait_s

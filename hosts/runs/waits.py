@@ -95,7 +95,7 @@ class Wait:
         """It has its place in the order of results."""
         self.write: asyncio.Task[None] | None = None
         """The last write of its row."""
-        self.began_ms = (row.began_ms or row.at_ms) if row else now_ms
+        self.began_ms = now_ms if row is None else row.began_ms or row.at_ms
         lazy = (request.kind == "timer" and not request.has_rivals) or seconds is None
         self.record_at = request.asked_at + RECORD_AFTER_S if lazy else now
         if seconds is None:

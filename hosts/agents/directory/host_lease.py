@@ -169,7 +169,7 @@ class HostLease(TaskOwner):
         known = group.machine.kv_get(PREFIX + self._context.host_id, NAMESPACE)
         former = None if known is None else read_row(known.value)
         # left by an earlier process of this host
-        if former and former.lease != self.lease:
+        if former is not None and former.lease != self.lease:
             await group.propose(commands.lease_revoke(former.lease), 16, CALL_TIMEOUT_S)
         lease = group.new_id()
         self._confirmed_at = self._now()
