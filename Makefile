@@ -18,7 +18,7 @@ SLOWEST := --durations 30
 OMIT :=
 CODE := $(LAYERS) examples tests docs/tools README.md $(wildcard quorate/*.py quorate/*.pyi)
 
-.PHONY: help setup demo docs screenshot test test-quick test-rest test-all promtool cpu-times test-python test-frameworks test-live test-computed check check-types check-darwin check-rules soak soak-tests soak-matrix soak-load bench bench-guard stub reference lock clean
+.PHONY: help setup demo docs screenshot test test-quick test-rest promtool cpu-times test-python test-frameworks test-live test-computed check check-types check-darwin check-rules soak soak-tests soak-matrix soak-load bench bench-guard stub reference lock clean
 .DEFAULT_GOAL := help
 
 help: ## list the targets
@@ -47,13 +47,10 @@ test: $(READY) ## test every layer in five minutes, with real sockets and kill -
 
 test-quick: test
 
-test-rest: ## run the other tests, including kill -9 under load and chaos runs (needs Go)
-	@$(MAKE) --no-print-directory test-all OMIT=quick
-
-test-all: $(READY) promtool ## run the tests of both targets, which is faster than one after the other
+test-rest: $(READY) promtool ## run the other tests, including kill -9 under load and chaos runs (needs Go)
 	$(PY) -m quorate chaos install-toxiproxy
-	$(PYTEST) -m "timed$(if $(OMIT), and not $(OMIT))"
-	@$(MAKE) --no-print-directory -j2 test-live test-computed
+	$(PYTEST) -m "timed and not quick"
+	@$(MAKE) --no-print-directory -j2 test-live test-computed OMIT=quick
 
 # conda-forge's prometheus has only the server. The package is unpacked, so no service starts.
 promtool: ## unpack promtool from Debian's package, for the tests of the alerts
@@ -64,7 +61,7 @@ promtool: ## unpack promtool from Debian's package, for the tests of the alerts
 	) || echo "promtool could not be installed, so the tests of the alerts are skipped"
 
 cpu-times: $(READY) ## measure the tests again, so that `make test` omits the expensive ones
-	$(MAKE) --no-print-directory check-rules test-all PYTEST="$(PYTEST) --record-cpu-times"
+	$(MAKE) --no-print-directory check-rules test test-rest PYTEST="$(PYTEST) --record-cpu-times"
 
 # Each Python version gets its own environment, such as .venv-3.16, so .venv is left as it is.
 PYTHON_VENV = .venv-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.version_info[:2])')

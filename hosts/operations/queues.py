@@ -589,7 +589,7 @@ async def cancel(call: Call, request: JobAtRevision) -> Id:
 
 class TakeJob(OneQueue):
     ttl: Annotated[Seconds | None, "Seconds to finish or extend the job", NULLABLE] = None
-    confirm: Annotated[bool, "Positive the attempt only once the job has been extended"] = False
+    confirm: Annotated[bool, "Count the attempt only once the job has been extended"] = False
     wait: Annotated[bool, "Wait until a job is ready"] = True
 
 

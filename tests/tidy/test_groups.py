@@ -11,9 +11,7 @@ from tests.tidy.source import ROOT
 
 @pytest.mark.parametrize("group", [*sorted(groups.GROUPS), "computed"])
 @pytest.mark.parametrize("speed", ["quick", "other"])
-@pytest.mark.parametrize(
-    "targets", [("test", "test-rest"), ("test-all",), ("soak-tests",)], ids="+".join
-)
+@pytest.mark.parametrize("targets", [("test", "test-rest"), ("soak-tests",)], ids="+".join)
 def test_exactly_one_command_selects_a_case(targets, group, speed, monkeypatch):
     monkeypatch.delenv("MAKEFLAGS", raising=False)
     commands = subprocess.check_output(

@@ -54,7 +54,7 @@ async def save(
 
 
 def _open(target: Path) -> tuple[Path, FileIO]:
-    """Create the temporary file, and return (temporary path, target path, open file)."""
+    """Create the temporary file, and return its path and the open file."""
     if target.is_dir():
         raise UsageError(f"{target} is a folder: give the path of the backup file")
     unfinished = target.with_name(f".{target.name}.{os.getpid()}.unfinished")
