@@ -67,9 +67,9 @@ class HastyPlacer(FailoverPlacer):
     def on_peer(self, peer: str, *, up: bool) -> None:
         super().on_peer(peer, up=up)
         rows = self.candidates.agent_hosts.rows
-        own = rows.get(self.group.host_id)
-        if not up and own and peer in rows and self.group.leads:
-            for record in filter(self._is_dormant, self.group.machine.agents_on(rows[peer].lease)):
+        own = rows.get(self._group.host_id)
+        if not up and own and peer in rows and self._group.leads:
+            for record in filter(self._is_dormant, self._group.machine.agents_on(rows[peer].lease)):
                 self._tasks.spawn(self._take(record, own))
 
     async def _take(self, record: AgentRecord, own: HostRow) -> None:
@@ -129,7 +129,7 @@ class ReplyTimedLease(HostLease):
     """The holder times its lease from the reply instead of from the request."""
 
     def _confirm(self, sent_at: float) -> None:
-        super()._confirm(self._clock())
+        super()._confirm(self._now())
 
 
 class EagerClock(LeaseClock):

@@ -73,7 +73,7 @@ def portion(
     phases = (cut.updates,) if seen is None else (cut.updates, cut.gone, cut.resets)
     (phase, actor, seq), end = after, None
     while phase < len(phases) and (end := cut.walk(phases[phase], actor, seq)) is None:
-        phase = phase + 1
+        phase += 1
         actor = 0
         seq = 0
     cut.settle()

@@ -51,7 +51,8 @@ def between(left: Place, right: Place, actor: int, first: int, count: int) -> li
         path, rank = _hang(left, right)
         run = (*path, rank, actor, first)
         low = 0
-    return [(*run, low + (step or 1) * at, first + at, 0) for at in range(count)]
+    stride = step or 1
+    return [(*run, low + stride * at, first + at, 0) for at in range(count)]
 
 
 def _hang(left: Place, right: Place) -> tuple[Place, int]:

@@ -211,7 +211,7 @@ class StrongStrand:
         compares = [commands.compare(self._keys.head, "mod", "=", head.revision, self._ns)]
         for one in batch:
             stamp = self._storage.stamp(max(stamp, one.event.stamp))
-            number = number + 1
+            number += 1
             event = one.event._replace(strand=STRONG, stamp=stamp, number=number)
             events.append(event)
             then.append(self._put(self._keys.event(STRONG, number), to_row(event)))

@@ -94,8 +94,8 @@ class Freshness:
         """Return how far the updates of `hosts` go; None unless all answered after `since`."""
         furthest: Vector = {}
         for host in hosts:
-            member = self._members.get(host, _UNHEARD)
-            if member.heads_at < since:
+            member = self._members.get(host)
+            if member is None or member.heads_at < since:
                 return None
             for actor, seq in member.heads.items():
                 furthest[actor] = max(seq, furthest.get(actor, 0))

@@ -71,7 +71,8 @@ def decide(view: View, config: CoordinatorConfig) -> Proposal | None:
         return Proposal(Ring.of(1, hosts), "the first ring") if hosts else None
     if ring.is_moving:
         return _moving(view, ring, config)
-    for _, rest, why in _departures(view, ring, config):
+    if departure := next(_departures(view, ring, config), None):
+        _, rest, why = departure
         return Proposal(Ring.of(ring.epoch + 1, rest, ring.hosts), why)
     if joiners := _joiners(view, ring, config):
         hosts = [*ring.hosts, *joiners]

@@ -66,9 +66,16 @@ class Conflicts:
 
 
 def shown(position: bytes, conflict: Conflict) -> ConflictEntry:
-    entry = ConflictEntry(position, *conflict)
-    winner = conflict.winner and _value(conflict.winner)
-    return entry._replace(winner=winner, losers=list(map(_value, conflict.losers)))
+    return ConflictEntry(
+        position,
+        conflict.store,
+        conflict.key,
+        conflict.resolver,
+        conflict.at_ms,
+        None if conflict.winner is None else _value(conflict.winner),
+        [_value(loser) for loser in conflict.losers],
+        conflict.reason,
+    )
 
 
 def _value(entry: RegisterEntry) -> Any:

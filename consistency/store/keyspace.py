@@ -255,8 +255,9 @@ class Keyspace:
         return self.covers(Past(deps, strong))
 
     def may_miss(self, key: str, past: Past) -> bool:
-        """Return whether an update of the key in `past` may be missing
-        (`StoreContext.may_miss`).
+        """Return whether an update of the key in `past` may be missing, even if `past` is covered.
+
+        That happens if the update's host was unreachable when the partition moved here.
         """
         return not self.plane.replica.merger.missing(*self.shard(key)).isdisjoint(past.vector)
 

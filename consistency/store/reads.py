@@ -246,9 +246,8 @@ class Reads:
         A session must not observe state that a crash could lose.
         """
         shows_all = partial(self._shows_all, key, past)
-        return await self._plane.notification.until(shows_all, until) and await self.synced(
-            key, until
-        )
+        is_shown = await self._plane.notification.until(shows_all, until)
+        return is_shown and await self.synced(key, until)
 
     async def synced(self, key: str, until: float) -> bool:
         """Wait until the key's local state is on disk. Return False at the deadline."""

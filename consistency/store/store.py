@@ -752,13 +752,14 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         check_key(key)
         asked = wanted_read(self._core, self._defaults, key, options, crdt=crdt)
         await self._ready(options)
+        core = self._core  # another call may bind this handle to a successor meanwhile
         reads = self._reads if among is None else self._reads.asked_for(among)
         try:
             seen = await reads.read(key, *asked, needs_version=needs_version)
         except NoQuorum as error:
             add_advice(error)
             raise
-        if not self._core.is_deleted:
+        if not core.is_deleted:
             return seen
         options = {**options, "timeout": self._plane.left(asked.until)}
         return await self._read(key, options, crdt=crdt, among=among, needs_version=needs_version)

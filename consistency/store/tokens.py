@@ -106,12 +106,13 @@ def _past(body: bytes) -> Past:
     except codec.Malformed as error:
         raise ForgedToken(f"the session token cannot be read: {error}") from error
     match parts:
-        case [strong, stamp, vector] if (past := valid_past(vector, strong, stamp)) and len(
-            vector
-        ) <= 2 * ACTORS_MAX:
-            return past
+        case [strong, stamp, [*_] as vector] if len(vector) <= 2 * ACTORS_MAX:
+            past = valid_past(vector, strong, stamp)
         case _:
-            raise ForgedToken("the session token has invalid contents")
+            past = None
+    if past is None:
+        raise ForgedToken("the session token has invalid contents")
+    return past
 
 
 def valid_past(vector: object, strong: Any, stamp: Any) -> Past | None:

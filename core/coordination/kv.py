@@ -789,7 +789,7 @@ class KV:
                 )
                 rows, more = list(loaded), more or len(loaded) < len(listed)
             records, last = records_of(rows), rows[-1].key if more else None
-            rows.clear()  # with both kinds of rows, a default page would start a garbage collection
+            rows.clear()  # free them before the records are built, to avoid a garbage collection
             return Page(records, last, revision + 1)
 
         return Pages(read, after, limit, "kv.range", is_snapshot=True)

@@ -102,7 +102,9 @@ def records_of(rows: Sequence[Sequence[Any]]) -> Iterable[Record]:
     if not rows:
         return ()
     fields = [*chain.from_iterable(rows)]  # `zip(*rows)` would start a garbage collection
-    keys, data, created_revisions, revisions, versions, leases = (fields[at::6] for at in range(6))
+    width = len(rows[0])
+    stored = (fields[at::width] for at in range(width))
+    keys, data, created_revisions, revisions, versions, leases = stored
     values = codec.show_values(data, "key", keys)
     columns = keys, values, versions, revisions, created_revisions, leases
     return map(_new_record, zip(*columns, strict=True))

@@ -318,7 +318,7 @@ def encode_reason(refusal: Refusal) -> bytes:
 def decode_reason(payload: bytes) -> tuple[str, str]:
     """Decode a CLOSE or NOTICE frame into (code, text), sanitising untrusted bytes."""
     try:
-        reason = codec.loads(bytes(payload), depth_max=2)
+        reason = codec.loads(payload, depth_max=2)
     except codec.Malformed:
         reason = None
     if not isinstance(reason, dict):
@@ -333,7 +333,7 @@ def decode_reason(payload: bytes) -> tuple[str, str]:
 
 def _read(payload: bytes) -> dict[str, Any]:
     try:
-        message = codec.loads(bytes(payload), depth_max=2)
+        message = codec.loads(payload, depth_max=2)
     except codec.Malformed as error:
         raise _Refuse(Code.MALFORMED, f"a handshake frame is {error}") from error
     if not isinstance(message, dict):

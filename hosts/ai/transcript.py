@@ -226,7 +226,7 @@ def in_turn(
 
     def post() -> None:
         nonlocal attempts, began
-        attempts = attempts + 1
+        attempts += 1
         began = False
         try:
             activation.post(turn, label=label, done=on_end)

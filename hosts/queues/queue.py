@@ -742,7 +742,7 @@ async def retry_failed_for_http(queue: Queue[V], revision: int, *, timeout: floa
     with OutcomeTracker() as outcome:
         while left and after is not None:
             page = await queue.list(status="failed", after=after, limit=min(left, RETRIES_AT_ONCE))
-            left = left - len(page)
+            left -= len(page)
             after = page.after
             ends = await asyncio.gather(*map(retry, page), return_exceptions=True)
             total += ends.count(True)

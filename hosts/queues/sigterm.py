@@ -39,6 +39,7 @@ class Drainable(Protocol):
 _protected: Final = WeakKeyDictionary[Drainable, asyncio.AbstractEventLoop]()
 _relays: Final[list[socket.socket]] = []
 """The socket to which `faulthandler` writes. Threads that start together may each add one."""
+_is_draining = False
 
 
 def protect(workers: Drainable) -> None:
@@ -71,7 +72,7 @@ def busy() -> list[tuple[Drainable, asyncio.AbstractEventLoop]]:
 
 def install() -> None:
     """Handle SIGTERM, unless the program does."""
-    if signal.getsignal(signal.SIGTERM) != signal.SIG_DFL:
+    if _is_draining or signal.getsignal(signal.SIGTERM) != signal.SIG_DFL:
         return
     try:
         signal.signal(signal.SIGTERM, _on_sigterm)
@@ -117,6 +118,8 @@ def _on_sigterm(*_: object) -> None:
 
 def _begin_drains() -> tuple[list[Future[None]], float]:
     """Return the drains and the seconds to wait for them. Without any, end the process."""
+    global _is_draining
+    _is_draining = True
     _uninstall()  # a second SIGTERM ends the process at once
     found = [(one, loop) for one, loop in busy() if loop.is_running()]
     drains = [asyncio.run_coroutine_threadsafe(one.drain(), loop) for one, loop in found]
@@ -132,6 +135,8 @@ def _end_after(drains: list[Future[None]], timeout_s: float) -> None:
 
 
 def _after_fork() -> None:
+    global _is_draining
+    _is_draining = False
     _protected.clear()
     _uninstall()
 

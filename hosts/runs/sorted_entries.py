@@ -41,7 +41,7 @@ class SortedEntries:
             chunks.append([])
             self._lasts.append(key)
         elif at == len(chunks):
-            at = at - 1
+            at -= 1
             position = len(chunks[-1])
             self._lasts[at] = key
         chunk = chunks[at]

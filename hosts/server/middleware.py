@@ -84,8 +84,11 @@ class Gate:
         """Return the response to a `Request`."""
         request.app = self._app
         found = request.match_info = await self._router.resolve(request)
-        if "Expect" in request.headers:
-            await found.expect_handler(request)
+        if request.headers.get("Expect"):
+            try:
+                await found.expect_handler(request)
+            except web.HTTPException as error:
+                return request.add_headers(_http_problem(error))
         operation, connections = self._operations.get(found.route), self._connections
         if visit := visit_of(request):  # There is none if the client has already disconnected.
             connections.begin(visit)
@@ -133,7 +136,7 @@ class Gate:
         self, operation: Operation, request: Request, handle: Handle
     ) -> web.StreamResponse:
         """Run a handler until its deadline. All requests share one timer."""
-        request.handling = task = cast("asyncio.Task[Any]", asyncio.current_task())
+        request.handler_task = task = cast("asyncio.Task[Any]", asyncio.current_task())
         waiting = self._deadlines.add(monotonic() + request.timeout_s + GRACE_S, request)
         try:
             if request.method in SAFE:

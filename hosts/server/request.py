@@ -20,7 +20,7 @@ class Request(web.BaseRequest):
     app: web.Application
     """Holds the routes, and the objects that all requests share."""
     match_info: web.UrlMappingMatchInfo
-    handling: asyncio.Task[Any]
+    handler_task: asyncio.Task[Any]
     timeout_s: float
     """The seconds that the handler may wait."""
     token: Token | None = None
@@ -36,7 +36,7 @@ class Request(web.BaseRequest):
     def on_deadline(self, now: float) -> None:
         """Interrupt the handler."""
         self.is_late = True
-        self.handling.cancel()
+        self.handler_task.cancel()
 
     def add_headers[R: web.StreamResponse](self, response: R) -> R:
         """Add the common and the trace headers to a response, before it is prepared."""

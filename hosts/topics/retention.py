@@ -130,8 +130,8 @@ class Retention:
         for entry in first[count:]:
             if excess_bytes <= 0 and entry.at_ms > since_ms:
                 break
-            count = count + 1
-            excess_bytes = excess_bytes - entry.size_bytes
+            count += 1
+            excess_bytes -= entry.size_bytes
         return first[:count]
 
     async def _tell_groups(self, topic: str, going: list[Entry]) -> list[str]:

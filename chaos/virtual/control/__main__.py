@@ -7,9 +7,11 @@
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import sys
 from collections.abc import Sequence
+from dataclasses import asdict
 
 from quorate.chaos.virtual.control.run import SECONDS, run_control
 
@@ -25,7 +27,7 @@ def main(arguments: Sequence[str]) -> int:
     for seed in range(first, first + count):
         report = run_control(seed, options.seconds, print if options.transcript else None)
         if options.json:
-            print(report.to_json())
+            print(json.dumps(asdict(report)))
         else:
             print(f"seed {seed}: {report.verdict}; {report.counts['answered']} writes answered")
         if report.verdict != "broken":

@@ -160,8 +160,8 @@ class JobApplier:
             if room <= 0:
                 refused.append(position)
                 continue
-            room = room - 1
-            at_us = at_us + 1
+            room -= 1
+            at_us += 1
             if options is None:
                 row = make_row((_NORMAL, at_us, *rest))
             else:

@@ -120,7 +120,7 @@ class LegacyJobs:
                 self._kv.discard(ns, record.key)
                 self._start = record.key
             if not page:
-                self._emptied = self._emptied + 1
+                self._emptied += 1
                 self._start = ""
 
 

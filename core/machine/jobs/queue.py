@@ -184,8 +184,8 @@ class Stage:
             if other_id == id_:
                 break
             if count := other.unfilled:
-                unfilled = unfilled + count
-                position = position + 1
+                unfilled += count
+                position += 1
                 mark = mark or other.revision
         return (0, 0) if unfilled < self.available else (TURN_S * log2(1 + position), mark)
 

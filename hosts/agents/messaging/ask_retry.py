@@ -82,7 +82,7 @@ async def through_failovers(
                 return await attempt(left_s)
             except OutcomeUnknown as error:
                 left_s = timeout and began + timeout - now()
-                failovers = failovers + 1
+                failovers += 1
                 is_own = HOST_LOST in vars(error) and RAISED_IN not in vars(error)
                 if not is_own or failovers > FAILOVERS_MAX or (left_s is not None and left_s <= 0):
                     raise

@@ -84,7 +84,7 @@ class Breakers:
         if failures is None:
             failures = self.failing[destination] = _Failures(now)
         failures.last_at = now
-        failures.count = failures.count + 1
+        failures.count += 1
         failures.timeout_s = max(failures.timeout_s, round(timeout_s, 6))
 
     def on_answer(self, destination: Destination) -> None:

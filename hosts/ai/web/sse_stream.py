@@ -104,7 +104,7 @@ class AnswerResponse:
 
     def _numbered(self, frames: list[str]) -> str:
         first = self._count + 1
-        self._count = self._count + len(frames)
+        self._count += len(frames)
         return "".join(
             f"id: {SseId(self.run.id, self.start, str(number))}\n{frame}"
             for number, frame in enumerate(frames, first)

@@ -53,6 +53,31 @@ def test_a_host_that_was_away_brings_nothing_back(name):
     run_scenario(scenario())
 
 
+def test_a_read_that_outlasts_its_store_returns_the_value_of_the_successor():
+    async def scenario():
+        async with VirtualCluster.local(1) as cluster:
+            host = cluster.hosts["a"]
+            store, release = host.store("s"), asyncio.Event()
+            await store.put("k", "deleted")
+            read = store._reads.read
+
+            async def slow_read(*args, **options):
+                seen = await read(*args, **options)
+                await release.wait()
+                return seen
+
+            store._reads.read = slow_read
+            reading = asyncio.ensure_future(store.get("k", timeout=30))
+            await asyncio.sleep(0.1)
+            await host.delete_store("s")
+            await asyncio.sleep(1)
+            await store.put("k", "new")
+            release.set()
+            assert await reading == "new"
+
+    run_scenario(scenario())
+
+
 def test_only_a_store_with_keys_blocks_a_stop():
     async def scenario():
         async with VirtualCluster.local(3, **FAST) as cluster:

@@ -24,6 +24,7 @@ def test_freshness_follows_the_announced_updates_that_a_host_has() -> None:
     seen: dict[int, int] = {NEW: 2}
     now = [10.0]
     freshness = Freshness(seen, lambda: now[0])
+    assert freshness.lag(["a"], float("-inf")) is None, "a host that never answered"
     number = freshness.ask()
     freshness.on_heads("a", number, {NEW: 2})
     freshness.on_heads("c", number, {OWN: 1, LOST: 9})

@@ -184,6 +184,9 @@ async def test_an_upload_that_expects_100_continue_is_stored(
     async with asyncio.timeout(5), http.put(f"{url}/v1/kv/k", json=7, expect100=True) as answer:
         assert answer.status == 200
     assert await host.kv.get("k") == 7
+    for expectation, status in (("", 200), ("a miracle", 417)):
+        async with http.get(f"{url}/v1/kv/k", headers={"Expect": expectation}) as answer:
+            assert (answer.status, answer.headers["Server"]) == (status, "quorate")
 
 
 @pytest.mark.parametrize(
