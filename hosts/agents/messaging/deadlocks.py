@@ -24,9 +24,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Annotated, Any, Final, NamedTuple
-
-import msgspec
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from quorate.core.calls.retry import backoff_s
 from quorate.core.errors import CircularAsk
@@ -65,17 +63,6 @@ class _TurnProbes(NamedTuple):
     at: float
     """When the last one was sent."""
     turn: Turn
-
-
-class _Probe(msgspec.Struct):
-    """The fields that a probe from another host must have."""
-
-    id: int
-    at: str
-    host: str
-    agent: str
-    path: Annotated[list[str], msgspec.Meta(min_length=1, max_length=PATH_NAMES_MAX)]
-    askers: Annotated[list[str], msgspec.Meta(min_length=1)]
 
 
 class DeadlockDetector:
@@ -181,10 +168,20 @@ class DeadlockDetector:
 
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
         """Handle a probe from another host. Raises `ProtocolError` if it is malformed."""
-        try:
-            msgspec.convert(message, _Probe)
-        except msgspec.ValidationError:
-            raise ProtocolError(f"host {peer!r} sent a malformed probe") from None
+        path, askers = message.get("path"), message.get("askers")
+        strings = [message.get(name) for name in ("at", "host", "agent")]
+        if (
+            not isinstance(path, list)
+            or not isinstance(askers, list)
+            or not askers
+            or not all(
+                isinstance(name, str)
+                for name in (*cast("list[Any]", path), *cast("list[Any]", askers), *strings)
+            )
+            or not isinstance(message.get("id"), int)
+            or not 0 < len(cast("list[Any]", path)) <= PATH_NAMES_MAX
+        ):
+            raise ProtocolError(f"host {peer!r} sent a malformed probe")
         self._arriving.append(message)
         self._follow()
 
