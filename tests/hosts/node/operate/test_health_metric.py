@@ -67,4 +67,4 @@ async def test_a_survey_that_never_ends_removes_the_metric_but_not_the_scrape(mo
         await pause(10)
         assert not await scraper.scrape(a)
         assert await scraper.scrape(a, ["quorate_has_leader"])
-        await scraper.app(a)[metrics.HEALTH].close(None)
+        await scraper.app(a)[metrics.HEALTH].close()
