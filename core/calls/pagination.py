@@ -19,7 +19,6 @@ from collections.abc import (
 from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
 from quorate.core.errors import LimitExceeded, UsageError
-from quorate.core.structures.shapes import is_int
 
 PAGE_BYTES_MAX = 14 << 20
 """The size limit of a page's rows, and of a complete listing. A message holds 16 MiB."""
@@ -40,8 +39,7 @@ class PageBudget:
     """
 
     def __init__(self, limit: int, bytes_max: int | None = None) -> None:
-        self._limit = limit
-        self._rows = 0
+        self._limit, self._rows = limit, 0
         self._left_bytes = PAGE_BYTES_MAX if bytes_max is None else bytes_max
 
     def take[T](self, row: T, size: Callable[[T], int] | None = None) -> bool:
@@ -70,8 +68,7 @@ def cut[T](
     Returns:
         The rows, and whether more follow.
     """
-    take = PageBudget(limit, bytes_max).take
-    taken = list[T]()
+    take, taken = PageBudget(limit, bytes_max).take, list[T]()
     for row in rows:
         if not take(row, size):
             return taken, True
@@ -114,7 +111,7 @@ type ReadPage[T] = Callable[[str, int], Awaitable[Page[T]]]
 
 def check_limit(limit: object, rows_max: int) -> None:
     """Raise `UsageError` unless the argument `limit=` is None or in its range."""
-    if limit is not None and not is_int(limit, 1, rows_max):
+    if limit is not None and (type(limit) is not int or not 0 < limit <= rows_max):
         raise UsageError(f"limit must be 1 to {rows_max}, not {limit!r:.60}")
 
 

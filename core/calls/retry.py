@@ -27,7 +27,6 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.structures.shapes import is_int
 
 DELAY_MAX_S: Final = 10
 """The default of `delay_max`, unless `delay` is longer."""
@@ -69,7 +68,7 @@ class Retry:
         delay_max: float | None = None,
         on: ErrorClasses = Exception,
     ) -> None:
-        if not is_int(tries, 1):
+        if type(tries) is not int or tries < 1:
             raise UsageError(f"tries must be an integer of at least 1, not {tries!r}")
         if delay_max is None:
             delay_max = max(DELAY_MAX_S, delay) if _is_seconds(delay) else DELAY_MAX_S
@@ -241,7 +240,7 @@ def is_permanent(error: BaseException) -> bool:
         error: What user code raised. An exception group is permanent if one of its members is.
     """
     if members := group_members(error):
-        return any(map(is_permanent, members))
+        return any(is_permanent(one) for one in members)
     if isinstance(error, AgentError):  # the program's own class may define any attribute
         return False
     if isinstance(error, OutcomeUnknown):
@@ -253,7 +252,7 @@ def group_members(error: BaseException) -> tuple[BaseException, ...]:
     """Return the members of an exception group, or nothing for another error."""
     if not isinstance(error, BaseExceptionGroup):
         return ()
-    return cast("BaseExceptionGroup[BaseException]", error).exceptions
+    return tuple(cast("BaseExceptionGroup[BaseException]", error).exceptions)
 
 
 def _is_seconds(value: object) -> bool:

@@ -14,8 +14,6 @@ from sys import modules
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from quorate.core.errors import LimitExceeded, UsageError
-from quorate.core.structures.dicts import without_empty
-from quorate.core.structures.shapes import as_dict
 from quorate.core.telemetry.traceparent import Parent, read_parent, read_state
 from quorate.core.values import codec
 
@@ -138,7 +136,8 @@ def capture() -> Carried:
 
 
 def _made(id_: str, parent: str, state: str, values: dict[str, bytes]) -> Carried:
-    return without_empty({"c": id_, "t": parent, "s": state, "v": values}) or None
+    parts = {"c": id_, "t": parent, "s": state, "v": values}
+    return {key: part for key, part in parts.items() if part} or None
 
 
 def _values() -> dict[str, bytes]:
@@ -217,13 +216,16 @@ def handling(
         del failure  # break the cycle through its traceback
 
 
+def _fields(value: object) -> dict[Any, Any]:
+    return cast("dict[Any, Any]", value) if isinstance(value, dict) else {}
+
+
 def _read(carried: object) -> tuple[str, Parent | None, str, dict[str, bytes]]:
     if not carried:
         return "", None, "", {}
-    found = as_dict(carried)
-    id_ = found.get("c", "")
-    parent = read_parent(found.get("t"))
-    given = as_dict(found.get("v")).items()
+    found = _fields(carried)
+    id_, parent = found.get("c", ""), read_parent(found.get("t"))
+    given = _fields(found.get("v")).items()
     values = {name: data for name, data in given if _is_id(name) and type(data) is bytes}
     if values and _size_bytes(values) > VALUES_BYTES_MAX:
         values = {}
@@ -257,7 +259,8 @@ def trace_headers() -> dict[str, str]:
         UsageError: `correlation_id` is not a printable string of up to 128 bytes.
     """
     parent, state = trace()
-    return without_empty({"traceparent": parent, "tracestate": state, ID_HEADER: checked_id()})
+    found = {"traceparent": parent, "tracestate": state, ID_HEADER: checked_id()}
+    return {name: text for name, text in found.items() if text}
 
 
 def from_headers(headers: Mapping[str, str]) -> Carried:
@@ -297,8 +300,7 @@ def traced(source: Mapping[str, str] | Carrier, name: str = "") -> AbstractConte
     if not hasattr(source, "items"):
         raise UsageError(f"traced() takes headers, a job or an event, not {source!r:.60}")
     headers = cast("Mapping[str, str]", source)
-    present = capture()
-    given = from_headers(headers) or {}
+    present, given = capture(), from_headers(headers) or {}
     if "t" in given:
         present = without_trace(present)
     return handling((present or {}) | given, name, "server", dict)

@@ -11,10 +11,9 @@ import sys
 from collections import Counter
 from collections.abc import Hashable
 from enum import Enum
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from quorate.core.errors import UsageError
-from quorate.core.structures.shapes import is_list
 
 SUBJECTS_MAX: Final = 1024
 """Beyond this many, the oldest subject is forgotten, and can be warned of again."""
@@ -59,7 +58,7 @@ def check_untyped_read(value: object, default: object, what: str) -> None:
 
 def _is_member_value(enum: Any, value: Any) -> bool:
     try:
-        enum(tuple(value) if is_list(value) else value)
+        enum(tuple(cast("list[object]", value)) if isinstance(value, list) else value)
     except ValueError, TypeError:
         return False
     return True

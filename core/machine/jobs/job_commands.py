@@ -13,7 +13,6 @@ from quorate.core.machine import limits, ops
 from quorate.core.machine.argument_checks import integer, octets, text
 from quorate.core.machine.jobs.job_rows import PRIORITIES, RESULTS, STATUSES
 from quorate.core.machine.jobs.stage_names import LIST_BYTES_MAX, PREFIX
-from quorate.core.structures.shapes import is_list_or_tuple
 from quorate.core.values import codec
 from quorate.core.values.value_checks import fits
 
@@ -218,11 +217,12 @@ def check_rules(options: Any) -> None:
 
 
 def _list(what: str, value: Any, most: int = limits.JOBS_PER_COMMAND_MAX) -> Sequence[Any]:
-    if not is_list_or_tuple(value):
+    if not isinstance(value, list | tuple):
         raise UsageError(f"the {what} must be a list, not {type(value).__name__}")
-    if len(value) > most:
-        raise LimitExceeded(f"the command has {len(value)} {what}, {most} at most")
-    return value
+    items = cast("Sequence[Any]", value)
+    if len(items) > most:
+        raise LimitExceeded(f"the command has {len(items)} {what}, {most} at most")
+    return items
 
 
 def _seconds(what: str, value: Any) -> None:
