@@ -3,7 +3,7 @@
 Property tests use the same examples every time, so that failures are reproducible. Soak runs
 (`QUORATE_SOAK=1`) use new examples.
 
-A CI run includes a fifth of the expensive tests, which `QUORATE_SLOW_PART` names (`rotation.py`).
+A CI run includes an eighth of the expensive tests, which `QUORATE_SLOW_PART` names (`rotation.py`).
 
 In-process hosts use a clock that excludes time spent waiting for a CPU (`fair_time.py`).
 

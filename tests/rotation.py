@@ -1,4 +1,4 @@
-"""Divides the expensive tests into five parts, of which each CI run includes one.
+"""Divides the expensive tests into eight parts, of which each CI run includes one.
 
 The tests in `slow.txt` are skipped unless their part is selected. The cases of a function in
 `repeated.txt` take turns, so that each part has at least one of them. They all run if no part is
@@ -17,7 +17,7 @@ import pytest
 
 from tests import cpu_times
 
-PARTS = (1, 2, 3, 4, 5)
+PARTS = tuple(range(1, 9))
 
 
 def read_entries(name: str) -> list[str]:

@@ -84,5 +84,5 @@ def test_the_environment_selects_the_parts():
     assert selected_parts({}) == ()
     assert selected_parts({"QUORATE_SLOW_PART": "3"}) == (3,)
     assert selected_parts({"QUORATE_SOAK": "1"}) == PARTS
-    with pytest.raises(pytest.UsageError, match="must be 1 to 5, not '0'"):
+    with pytest.raises(pytest.UsageError, match="must be 1 to 8, not '0'"):
         selected_parts({"QUORATE_SLOW_PART": "0"})
