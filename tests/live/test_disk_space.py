@@ -3,6 +3,7 @@
 import asyncio
 import sys
 import threading
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -143,6 +144,9 @@ async def test_a_snapshot_waits_for_a_rewrite_without_blocking_the_loop(
             await until(lambda: leader.runtime.raft.journal.base_index > missed)
         await until(lambda: host.runtime.raft._installing)
         await asyncio.sleep(1)
+        # The snapshot closes the rewritten file before the compaction's task continues.
+        install = partial(asyncio.get_running_loop().call_soon, host.runtime.raft._finish_install)
+        host.runtime.disk.files()["state"].rewrite(lambda _: install())
         held_copy.resume.set()
         assert "state" in [file["file"] for file in (await compacting)["files"]]
         assert await host.kv.get("key") == 19

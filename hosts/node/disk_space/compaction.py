@@ -6,12 +6,14 @@ import asyncio
 from collections import Counter
 from collections.abc import Collection
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from quorate.core.coordination.claims import Claims
 from quorate.core.coordination.locks import Lock
 from quorate.core.errors import Held, QuorateError, Stopped, Timeout
 from quorate.core.group.task_set import TaskSet
+from quorate.core.storage.engine import Done
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.rewrite import missing_bytes
 from quorate.core.system.tasks import cancel_and_wait, retrieve_error, shield
@@ -130,12 +132,17 @@ class Compactor:
         return [await self._rewrite_file(name, files()[name]) for name in ordered]
 
     async def _rewrite_file(self, name: str, file: LmdbEngine) -> dict[str, Any]:
-        before_bytes = file.map.used_bytes()
-        self._rewriting = completion(file.rewrite)
+        before_bytes = after_bytes = file.map.used_bytes()
+
+        def measure(done: Done, error: Exception | None) -> None:
+            # A waiting snapshot may close the file before this task continues.
+            nonlocal after_bytes
+            if (error := error or file.refusal) is None:
+                after_bytes = file.map.used_bytes()
+            done(error)
+
+        self._rewriting = completion(lambda done: file.rewrite(partial(measure, done)))
         await shield(self._rewriting)
-        if file.refusal is not None:  # a snapshot has just replaced the state
-            raise file.refusal
-        after_bytes = file.map.used_bytes()
         self._rewrites += 1
         self._freed_bytes += max(0, before_bytes - after_bytes)
         text = f"compacted the {name} file from {before_bytes >> 20} to {after_bytes >> 20} MiB"
