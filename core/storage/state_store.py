@@ -38,7 +38,7 @@ FLUSH_RECORDS = 30_000
 FLUSH_BYTES = 16 << 20
 DIRTY_BYTES_MAX = 64 << 20
 CLEAN_RECORDS_MAX = 32_768
-"""The number of cached records and absent keys per table. The cache is cleared when it is full."""
+"""The number of cached records per table. The cache is cleared when it is full."""
 CLEAN_VALUE_BYTES_MAX = 512
 """Larger values are not cached, because reading them costs little compared with using them."""
 
@@ -71,7 +71,7 @@ class StateStore:
         self._active = Layer(self._names)
         self._frozen: Layer | None = None
         self._clean_records_max = clean_records_max
-        self._clean: dict[str, dict[bytes, bytes | None]] = {name: {} for name in self._names}
+        self._clean: dict[str, dict[bytes, bytes]] = {name: {} for name in self._names}
         self._running = False
         self._flush_waiters: list[Done] = []
         self._waiting: list[Done] = []
@@ -95,13 +95,11 @@ class StateStore:
         if value is ABSENT and self._frozen is not None:
             value = self._frozen.tables[table].records.get(key, ABSENT)
         if value is ABSENT:
-            value = (clean := self._clean[table]).get(key, ABSENT)
-            if value is ABSENT:
+            value = self._clean[table].get(key)
+            if value is None:
                 value = self._engine.get(table, key)
-                if self._clean_records_max and len(value or key) <= CLEAN_VALUE_BYTES_MAX:
-                    if len(clean) >= self._clean_records_max:
-                        clean.clear()
-                    clean[key] = value
+                if value is not None and len(value) <= CLEAN_VALUE_BYTES_MAX:
+                    self._keep_clean(self._clean[table], key, value)
         return value  # pyright: ignore[reportReturnType]  (ABSENT is handled above)
 
     def get_many(self, table: str, keys: list[bytes]) -> list[bytes | None]:
@@ -120,6 +118,12 @@ class StateStore:
             else clean.get(key) or self.get(table, key)
             for key in keys
         ]
+
+    def _keep_clean(self, clean: dict[bytes, bytes], key: bytes, value: bytes) -> None:
+        if self._clean_records_max:
+            if len(clean) >= self._clean_records_max:
+                clean.clear()
+            clean[key] = value
 
     def put(self, table: str, key: bytes, value: bytes) -> None:
         """Raises LimitExceeded for a key or value that the engine could not take."""
@@ -301,7 +305,7 @@ class StateStore:
         for name, clean in self._clean.items():
             records = written.tables[name].records
             for key in clean.keys() & records.keys():
-                if len((value := records[key]) or key) > CLEAN_VALUE_BYTES_MAX:
+                if (value := records[key]) is None or len(value) > CLEAN_VALUE_BYTES_MAX:
                     del clean[key]
                 else:
                     clean[key] = value

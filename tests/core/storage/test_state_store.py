@@ -10,7 +10,6 @@ from bisect import bisect_left
 from collections.abc import Iterator
 from itertools import accumulate
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from hypothesis import settings
@@ -253,20 +252,6 @@ def memory_store(**options: int) -> tuple[StateStore, MemoryEngine, DiskModel, V
     time, disk = VirtualTime(), DiskModel(random.Random(5))
     engine = MemoryEngine(TABLES, time, disk)
     return StateStore(engine, time, tables=TABLES, **options), engine, disk, time
-
-
-def test_an_absent_key_is_looked_up_once_and_found_after_it_is_written(monkeypatch) -> None:
-    store, engine, _, _ = memory_store()
-    monkeypatch.setattr(engine, "get", get := Mock(wraps=engine.get))
-    assert [store.get("kv", b"k"), store.get("kv", b"k")] == [None, None]
-    assert get.call_count == 1
-    for value in (b"small", b"large" * 1000, b""):
-        store.put("kv", b"k", value)
-        store.flush_blocking()
-        assert store.get("kv", b"k") == value
-        store.delete("kv", b"k")
-        store.flush_blocking()
-        assert store.get("kv", b"k") is None
 
 
 def test_the_caller_hears_when_to_flush_and_when_to_wait() -> None:
