@@ -42,7 +42,7 @@ class VirtualLinks:
         host_id: str,
         peers: Mapping[str, str],
         on_message: Callable[[str, dict[str, Any]], object],
-        about: Callable[[], PeerMetadata],
+        about: Callable[[str], PeerMetadata],
         on_peer_about: Callable[[str, PeerMetadata], object],
         why_not: Callable[[str, PeerMetadata], str],
         on_stranger: Callable[[str, PeerMetadata], object] | None,
@@ -128,9 +128,9 @@ class VirtualLinks:
         if link is None or not link.up or not self._is_open or peer not in self._peers:
             return
         other = None if peer in self._overrides else self._entry_point.open.get(peer)
-        mine = self._tell()
+        mine = self._tell(peer)
         refusal = None if other is None else other.admit(self.host_id, mine)
-        theirs: PeerMetadata = {} if other is None else other.tell()
+        theirs: PeerMetadata = {} if other is None else other.tell(self.host_id)
         self._refusals.pop(peer, None)
         if refusal is not None:
             self._refusals[peer] = "" if refusal.code in PASSING else refusal.code
@@ -148,9 +148,9 @@ class VirtualLinks:
             self._up[peer], self.is_removed = None, False
             self._on_up(peer)
 
-    def tell(self) -> PeerMetadata:
+    def tell(self, peer: str) -> PeerMetadata:
         """Return this host's description for the handshake."""
-        return self._tell()
+        return self._tell(peer)
 
     def admit(self, peer: str, about: PeerMetadata) -> Refusal | None:
         """Accept a connection from `peer`, or return the refusal."""

@@ -104,7 +104,7 @@ class LocalIdentity:
     cluster_id: str
     boot: bytes
     auth: Auth
-    about: Callable[[], PeerMetadata] = dict[str, str | int]
+    about: Callable[[str], PeerMetadata] = lambda peer: {}
 
 
 class State(Enum):
@@ -196,7 +196,7 @@ class Dialler(Handshake):
     def start(self) -> Send:
         """Return the hello message."""
         me = self.me
-        self._mine = me.about()
+        self._mine = me.about(self._peer)
         hello = {
             "t": "hello",
             "version": PROTOCOL_VERSION,
@@ -274,7 +274,7 @@ class Acceptor(Handshake):
         self._peer, self._peer_boot = peer, boot
         self._sequence = _count(message, "sequence")
         self._nonces = (_bytes(message, "nonce", NONCE_BYTES), self._nonce)
-        self._mine, self._theirs = me.about(), _about(message)
+        self._mine, self._theirs = me.about(peer), _about(message)
         challenge = {
             "t": "challenge",
             "version": PROTOCOL_VERSION,

@@ -51,7 +51,7 @@ class Mesh:
     - `on_peer_up(peer)` and `on_peer_down(peer)` report whether this host can send to the peer.
     - `on_peer_problem(peer, text)` reports a problem for the operator.
     - `on_fatal(error)` receives any other exception from `on_message`, which is a bug.
-    - `about()` returns this host's metadata for each handshake, within the limits of
+    - `about(peer)` returns this host's metadata for each handshake, within the limits of
       `peer_metadata.py`.
     """
 
@@ -63,7 +63,7 @@ class Mesh:
         listen: str | None,
         peers: Mapping[str, str],
         on_message: Callable[[str, dict[str, Any]], object],
-        about: Callable[[], PeerMetadata] = dict[str, str | int],
+        about: Callable[[str], PeerMetadata] = lambda peer: {},
         on_peer_about: Callable[[str, PeerMetadata], object] = _nothing,
         why_not: Callable[[str, PeerMetadata], str] = _welcome,
         on_stranger: Callable[[str, PeerMetadata], object] | None = None,
@@ -295,9 +295,9 @@ class Mesh:
         state = self._peers.get(peer)
         return state.about if state is not None else {}
 
-    def _tell(self) -> PeerMetadata:
+    def _tell(self, peer: str) -> PeerMetadata:
         try:
-            return checked(self._about())
+            return checked(self._about(peer))
         except Exception as error:
             if self._inbound is not None:
                 self._inbound.on_broken("reading this host's metadata", error)

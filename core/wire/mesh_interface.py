@@ -58,7 +58,7 @@ class LinksFactory(Protocol):
         listen: str,
         peers: Mapping[str, str],
         on_message: Callable[[str, dict[str, Any]], object],
-        about: Callable[[], PeerMetadata],
+        about: Callable[[str], PeerMetadata],
         on_peer_about: Callable[[str, PeerMetadata], object],
         why_not: Callable[[str, PeerMetadata], str],
         on_stranger: Callable[[str, PeerMetadata], object] | None,

@@ -11,6 +11,7 @@ import quorate
 from quorate import Cluster, Host
 from quorate.core.wire.port_allocator import free_ports
 from quorate.hosts.node.bootstrap import bootstrap
+from tests.hosts.client.cluster_support import until
 from tests.scenarios import FAST, run_real
 
 pytestmark = pytest.mark.processes
@@ -81,3 +82,16 @@ async def test_a_second_cluster_stops_and_does_not_start_again(tmp_path: Path, m
     (tmp_path / "a-empty/SECOND-CLUSTER").unlink()
     async with host("a-empty") as a:
         assert await a.kv.get("written", timeout=60) == 1
+
+
+@pytest.mark.runner(run=run_real)
+async def test_a_recovered_host_survives_the_return_of_an_old_member(tmp_path: Path) -> None:
+    async with Cluster.local(3, folder=tmp_path, **FAST) as cluster:
+        a, b, c = cluster.hosts.values()
+        await a.kv.put("kept", 1)
+        await cluster.kill(c)
+        await cluster.stop_host(a)
+        quorate.recover(a.data)
+        async with Host("a", data=a.data, listen=cluster.peers["a"], **FAST) as alone:
+            await until(lambda: "belongs to group" in str(b.runtime.mesh.reachability()["a"]))
+            assert await alone.kv.get("kept", timeout=60) == 1

@@ -469,6 +469,35 @@ async def test_sigterm_hands_over_the_shards_of_another_thread():
         assert (await cluster.hosts["a"].request("shards.list"))["groups"] == []
 
 
+FORK_DURING_A_DRAIN = """
+import os, signal, sys, threading, time
+import quorate.sync
+
+def work(shard, stop):
+    os.kill(os.getpid(), signal.SIGTERM)
+    stop.wait()
+    if not os.fork():
+        os._exit(0)
+    print("forked", flush=True)
+    os.kill(os.getpid(), signal.SIGTERM)
+    time.sleep(5)
+    print("survived", flush=True)
+
+client = quorate.sync.connect(sys.argv[1], timeout=60, silence=60)
+threading.Thread(target=lambda: client.shards("s", 1, work, ttl=600), daemon=True).start()
+time.sleep(60)
+"""
+
+
+@scenario
+async def test_a_second_sigterm_ends_a_process_that_forked_during_its_drain():
+    async with hosts() as cluster:
+        command = sys.executable, "-c", FORK_DURING_A_DRAIN, ports(cluster)
+        member = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
+        assert (await member.communicate())[0] == b"forked\n"
+        assert member.returncode == -signal.SIGTERM
+
+
 @scenario
 async def test_a_client_stores_retry_on():
     async def fail(value):

@@ -8,7 +8,8 @@ Invariants:
   host that a peer refuses as unknown.
 - A host without `peers` may be the first host of a grown cluster, and have lost its folder. If it
   has a fixed port, it first gives that cluster's members the time to dial it. If they are cut off,
-  it cannot tell that from a first start. It creates a group, and stops for good when they return.
+  it cannot tell that from a first start. It creates a group, and stops for good when they return,
+  unless that group has grown meanwhile.
 
 `decide` is a pure function, which `Bootstrap` calls again after every change.
 """
@@ -32,7 +33,6 @@ from quorate.core.wire.handshake import Code
 from quorate.core.wire.limits import Lane
 from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.peer_metadata import PeerMetadata
-from quorate.hosts.node.bootstrap.addresses import MEMBER_AT
 from quorate.hosts.node.datadir.diverged import has_quarantined
 from quorate.hosts.node.datadir.folder import SECOND_CLUSTER, DataFolder, latest_configuration
 from quorate.hosts.node.logs.reporter import listed
@@ -45,8 +45,8 @@ AHEAD_AFTER_S = 3.0
 """With `found=True`, how long to wait for a host that does not answer."""
 LISTEN_S = 1.5
 """How long a host without `peers` waits to be dialled. Members redial at least once a second."""
-CREATED = "@"
-"""Precedes the time of creation in the ID of a group that one host created without `found`."""
+VOTER = "voter"
+"""The handshake key which says that the receiver has been a voter in the sender's group."""
 CHECK_S = 0.25
 REPORT_AFTER_S = 3.0
 """How long a host waits before it logs the reason."""
@@ -126,21 +126,6 @@ def decide(
     return Verdict(folders={**dict.fromkeys(missing, ""), **empty, me: folder})
 
 
-def is_superseded(group: str, about: PeerMetadata) -> bool:
-    """Return whether a lone host's `group` must yield to that of a stranger that has dialled it.
-
-    The stranger's group must be older, and have changed its members, as one that grew from this
-    host has. Its operator must not have forced it with `found`. A group without a time of creation
-    counts as the oldest, and so never yields: a restored or recovered one, for example.
-    """
-    created, theirs = (str(one).partition(CREATED)[2] for one in (group, about["group"]))
-    return (
-        theirs < created
-        and about.get(MEMBER_AT, BASE_INDEX) != BASE_INDEX
-        and not about.get("found")
-    )
-
-
 def _is_empty(about: PeerMetadata) -> bool:
     return bool(about.get("empty")) and isinstance(about.get("folder"), str)
 
@@ -169,6 +154,7 @@ class Bootstrap:
         self._fresh_bytes = fresh_bytes
         self._on_fatal = on_fatal
         self._path = folder.path
+        self._state = folder.state
         self._host_id, self._settings, self._journal = host_id, settings, folder.journal
         self._quarantine = has_quarantined(folder.path)
         self._clock, self._call_later = clock, call_later
@@ -211,9 +197,12 @@ class Bootstrap:
             return self._journal.folder_id
         return self._journal.ticket
 
-    def about(self) -> dict[str, str | int]:
+    def about(self, peer: str) -> dict[str, str | int]:
         """Return the handshake fields about this host's folder and group."""
+        member = self._configuration.get(peer)
         return {
+            # Only a voter has its folder recorded, and a host that was merely added has none.
+            **({VOTER: 1} if member is not None and member.folder else {}),
             "folder": self._journal.folder_id,
             "group": self._journal.group,
             "empty": int(not self._configuration.members and not self._quarantine),
@@ -228,7 +217,7 @@ class Bootstrap:
         own, theirs = self._journal.group, about.get("group")
         if not own or not theirs or own == theirs:
             return ""
-        if peer not in self._configuration and is_superseded(own, about):
+        if about.get(VOTER) and self._is_alone_by_default():
             self._yield_to(peer)
         return (
             f"this host belongs to group {own} of the cluster, but host {peer} to group {theirs}: "
@@ -236,14 +225,19 @@ class Bootstrap:
             "until you know which holds your data"
         )
 
+    def _is_alone_by_default(self) -> bool:
+        """Return whether this host is its group's only member, without an operator's decision."""
+        is_restored = self._state.machine.first_revision > 0
+        return len(self._configuration.members) == 1 and not (is_restored or self._settings.found)
+
     def _yield_to(self, peer: str) -> None:
         """Stop serving, and keep a supervisor from starting this folder again."""
         marker = self._path / SECOND_CLUSTER
         text = (
-            f"host {self._host_id!r} created a second cluster: host {peer!r} of an older one "
-            "expects it as a member. To rejoin that cluster, start this host with an empty data "
-            f"folder and `--join`; what was written here stays in {self._path}. To keep this "
-            f"cluster instead, stop the other one, and delete {marker}"
+            f"host {self._host_id!r} created a second cluster: host {peer!r} has it as a voter of "
+            "another one. To rejoin that cluster, start this host with an empty data folder and "
+            f"`--join`; what was written here stays in {self._path}. To keep this cluster instead, "
+            f"stop the other one, and delete {marker}"
         )
         with suppress(OSError):  # the next start is then stopped in the same way
             write_durably(marker, text.encode(errors="replace"))
@@ -423,10 +417,7 @@ class Bootstrap:
 
     def _found(self, folders: Mapping[str, str]) -> None:
         members = [Member(host, at, folder=folders[host]) for host, at in self._peers.items()]
-        group = self._fresh_bytes(8).hex()
-        if len(members) == 1 and not self._settings.found:
-            group += f"{CREATED}{self._clock.wall():014.3f}"
-        self._begin(Configuration.of(members, group))
+        self._begin(Configuration.of(members, self._fresh_bytes(8).hex()))
 
     def _begin(self, configuration: Configuration) -> None:
         """Start the log with the group's first configuration, and offer it to the other hosts."""

@@ -359,13 +359,13 @@ class Runtime(Hooks):
             self.history.start()
             self.compactor.start()
 
-    def tell(self) -> PeerMetadata:
-        """Return this host's handshake fields."""
+    def tell(self, peer: str = "") -> PeerMetadata:
+        """Return this host's handshake fields for a peer, or those that all peers get."""
         # A host that is leaving has its ticket already, but must not use it before its next start.
         ticket = "" if self.departure.is_stopping else self.bootstrap.ticket
         return {
             **({TICKET: ticket} if ticket else {}),
-            **self.bootstrap.about(),
+            **self.bootstrap.about(peer),
             **self.own_address.about(),
             **about_membership(self.host_id, self.folder.journal),
             **self.group.versions.announcement(),

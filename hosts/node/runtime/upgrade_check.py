@@ -85,7 +85,7 @@ async def check_before_opening(
         listen=listen,
         peers=peers,
         on_message=lambda peer, message: requests.on_message(peer, message),
-        about=lambda: about,
+        about=lambda peer: about,
         why_not=command_versions.why_too_old,
         clock=clock,
         auth=auth_of(settings),

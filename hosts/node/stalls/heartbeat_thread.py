@@ -141,7 +141,7 @@ def _open_links(heartbeat: Heartbeat) -> Links:
         listen=None,
         peers={},
         on_message=lambda peer, message: None,
-        about=lambda: {**heartbeat.about, heartbeat_threads.KEY: heartbeat_threads.IS_ONE},
+        about=lambda peer: {**heartbeat.about, heartbeat_threads.KEY: heartbeat_threads.IS_ONE},
         clock=SystemClock(),
         auth=auth_from(heartbeat.secret, heartbeat.tls_files),
         dial_overrides=heartbeat.dial,

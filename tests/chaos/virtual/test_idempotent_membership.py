@@ -47,8 +47,8 @@ def test_a_host_that_would_stop_at_the_log_is_refused(
     cluster = VirtualCluster(3, dict(FAST), seed=7)
     tell = Runtime.tell
 
-    def as_released(self: Runtime) -> Any:
-        metadata = tell(self)
+    def as_released(self: Runtime, *peer: str) -> Any:
+        metadata = tell(self, *peer)
         return (
             metadata
             if self.host_id != "d"

@@ -11,7 +11,7 @@ from quorate import ConfigError, Host, RemovedFromCluster, Timeout, WrongDataFol
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.chaos.virtual.links import VirtualLinks
 from quorate.hosts.node.bootstrap import bootstrap
-from quorate.hosts.node.bootstrap.bootstrap import decide, is_superseded
+from quorate.hosts.node.bootstrap.bootstrap import decide
 from quorate.hosts.node.membership import voters
 from tests.chaos.virtual.support import roles
 
@@ -91,19 +91,45 @@ def test_a_second_cluster_stops_when_the_members_of_the_first_return():
     run(scenario())
 
 
-@pytest.mark.parametrize(
-    ("own", "theirs", "yields"),
-    [
-        ("x@2", {}, True),
-        ("x@2", {"group": "y"}, True),
-        ("x@0", {}, False),  # the first folder is back, and a joiner of the second cluster dials
-        ("x", {}, False),  # restored or recovered
-        ("x@2", {"member_at": 1}, False),  # a lone host that has this one in its `peers`
-        ("x@2", {"found": 1}, False),
-    ],
-)
-def test_only_a_lone_hosts_younger_group_yields(own, theirs, yields):
-    assert is_superseded(own, {"group": "y@1", "member_at": 9, "found": 0} | theirs) == yields
+@pytest.mark.parametrize("decision", ["found", "grown"])
+def test_a_deliberate_fresh_start_survives_the_return_of_old_members(decision):
+    async def scenario():
+        async with VirtualCluster.local(1) as cluster:
+            for host_id in "bc":
+                await (await cluster.restart(host_id, peers={}, join="a:1")).ready()
+            await asyncio.sleep(3)
+            for host_id in "abc":
+                await cluster.kill(host_id)
+            machine = cluster.world.machines["a"]
+            machine.disk.wipe(machine.rng)
+            a = await cluster.restart("a", peers={}, listen="a:1", found=decision == "found")
+            await a.ready()
+            if decision == "grown":
+                await (await cluster.restart("d", peers={}, join="a:1")).ready()
+            await a.kv.put("fresh", 1)
+            for host_id in "bc":
+                await cluster.restart(host_id, peers={}, join="a:1")
+            await asyncio.sleep(10)
+            assert "belongs to group" in str(cluster.hosts["b"].runtime.mesh.reachability()["a"])
+            assert await a.kv.get("fresh") == 1
+
+    run(scenario())
+
+
+def test_a_lone_host_survives_being_added_to_another_cluster_by_mistake():
+    async def scenario():
+        async with VirtualCluster.local(3) as cluster:
+            await asyncio.sleep(10)
+            lone = await cluster.restart("d", peers={}, listen="d:1")
+            await lone.ready()
+            await lone.kv.put("own", 1)
+            a = cluster.hosts["a"]
+            await a.members.add("d", "d:1", role="learner")
+            await asyncio.sleep(10)
+            assert "belongs to group" in str(a.runtime.mesh.reachability()["d"])
+            assert await lone.kv.get("own") == 1
+
+    run(scenario())
 
 
 @pytest.mark.parametrize("code", ["unknown", "cluster", "authentication", "wrong_host"])

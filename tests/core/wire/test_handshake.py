@@ -193,8 +193,8 @@ def test_the_table_is_all_there_is() -> None:
 
 
 def test_both_sides_learn_the_metadata_of_the_other() -> None:
-    left = dialler(replace(A, about=lambda: {"folder": "f1", "count": 3}))
-    right = acceptor(replace(B, about=lambda: {"folder": "f2"}))
+    left = dialler(replace(A, about=lambda peer: {"folder": "f1", "count": 3}))
+    right = acceptor(replace(B, about=lambda peer: {"folder": "f2"}))
     _transcript, ends = talk(left, right)
     assert ends == [
         AuthenticatedPeer("a", A.boot, 7, {"folder": "f1", "count": 3}),
@@ -205,7 +205,7 @@ def test_both_sides_learn_the_metadata_of_the_other() -> None:
 @pytest.mark.parametrize("at", ["hello", "challenge"])
 @pytest.mark.parametrize("forged", [{"folder": "f9"}, ...], ids=["changed", "taken out"])
 def test_metadata_cannot_be_changed_in_transit(at: str, forged: object) -> None:
-    left, right = dialler(replace(A, about=lambda: {"folder": "f1"})), acceptor()
+    left, right = dialler(replace(A, about=lambda peer: {"folder": "f1"})), acceptor()
     hello = left.start().payload
     (challenge,) = right.on_payload(changed(hello, about=forged) if at == "hello" else hello)
     assert isinstance(challenge, Send)
@@ -222,14 +222,14 @@ def test_a_host_of_the_first_release_sends_no_metadata_and_keeps_its_proof() -> 
         said = [role, 1, "tests", "a", "b", A.boot, B.boot, 7, b"d" * 32, b"n" * 32]
         return codec.dumps({"t": kind, "proof": prove(SECRET, codec.dumps(said))})
 
-    right = acceptor(replace(B, about=lambda: {"folder": "f2"}))
+    right = acceptor(replace(B, about=lambda peer: {"folder": "f2"}))
     right.on_payload(changed(dialler().start().payload, about=...))
     welcome, met = right.on_payload(first_release("proof", "dialler"))
     assert met == AuthenticatedPeer("a", A.boot, 7, {})
     assert isinstance(welcome, Send)
     assert welcome.payload == first_release("welcome", "acceptor")
 
-    left = dialler(replace(A, about=lambda: {"folder": "f1"}))
+    left = dialler(replace(A, about=lambda peer: {"folder": "f1"}))
     challenge = {"t": "challenge", "version": 1, "boot": B.boot, "nonce": b"n" * 32}
     assert isinstance(codec.loads(left.start().payload, depth_max=2), dict)
     assert left.on_payload(codec.dumps(challenge)) == [Send(first_release("proof", "dialler"))]
@@ -269,7 +269,7 @@ def test_a_malformed_tale_is_refused_on_both_sides(about: object) -> None:
 def test_a_hello_of_the_greatest_length_fits_a_handshake_frame_of_the_first_release() -> None:
     name = "\N{GRINNING FACE}" * 255
     longest = {str(n): "x" * 250 for n in range(3)}
-    me = replace(A, host_id=name, cluster_id=name, about=lambda: checked(longest))
+    me = replace(A, host_id=name, cluster_id=name, about=lambda peer: checked(longest))
     assert len(dialler(me, to=name).start().payload) <= 4096
     assert len(codec.dumps(longest)) > 760
 

@@ -40,7 +40,7 @@ async def test_three_hosts_meet_and_messages_arrive_in_order() -> None:
 async def test_peer_metadata_is_known_before_the_peer_is_up_or_heard() -> None:
     metadata = {"folder": "f1"}
     order: list[object] = []
-    a = make("a", about=lambda: metadata)
+    a = make("a", about=lambda peer: metadata)
     b = make(
         "b",
         on_peer_about=lambda peer, about: order.append((peer, dict(about))),
@@ -81,7 +81,7 @@ async def test_a_peer_is_dialled_at_its_announced_address_and_never_up_at_the_ol
 
 
 async def test_a_bug_in_the_metadata_callback_stops_the_host_and_not_the_link() -> None:
-    a = make("a", about=lambda: {"address": "x" * 256})
+    a = make("a", about=lambda peer: {"address": "x" * 256})
     b = make("b", on_peer_about=lambda peer, about: about["missing"])
     async with cluster(a, b):
         assert isinstance(a.heard.fatal[0], InvariantBroken)
@@ -255,7 +255,7 @@ async def test_a_heartbeat_thread_is_heard_and_takes_no_place() -> None:
             heartbeat_thread = make(
                 "a",
                 listen=None,
-                about=lambda: {heartbeat_threads.KEY: heartbeat_threads.IS_ONE},
+                about=lambda peer: {heartbeat_threads.KEY: heartbeat_threads.IS_ONE},
             )
             async with cluster(heartbeat_thread, meet=False):
                 heartbeat_thread.add_peer("b", b.address or "")
