@@ -66,7 +66,7 @@ def _is_local(host: str) -> bool:
     return is_loopback(without_port(host))
 
 
-class Gate:
+class Middleware:
     """Routes and checks every request of `app`, and turns errors into responses.
 
     It stands in for the application's own dispatch, which takes a tenth of a request's time.

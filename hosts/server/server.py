@@ -30,7 +30,7 @@ from quorate.hosts.server.audit import TRACE, AuditLog
 from quorate.hosts.server.connections import ClientConnections
 from quorate.hosts.server.idempotency import FINGERPRINTS, Fingerprints
 from quorate.hosts.server.listener import Listener, bind, descriptors_for
-from quorate.hosts.server.middleware import CLIENT_CONNECTIONS, Gate
+from quorate.hosts.server.middleware import CLIENT_CONNECTIONS, Middleware
 from quorate.hosts.server.request import Request
 from quorate.hosts.server.response_budget import RESPONSES, ResponseBudget
 from quorate.hosts.server.responses import ok
@@ -65,7 +65,7 @@ def application(
     connections_max: int = CONNECTIONS_MAX,
     certificates: Certificates | None = None,
 ) -> web.Application:
-    """Build the application with all routes and shared objects. `Gate` serves it."""
+    """Build the application with all routes and shared objects. `Middleware` serves it."""
     app = web.Application()
     app[parsing.HOST] = host
     app[RESPONSES] = ResponseBudget()
@@ -206,7 +206,9 @@ async def start_server(host: Host, address: str) -> AdminServer:
     certificates = None if tls is None else Certificates(tls, host_id="", clock=SystemClock())
     app = application(host, descriptors_for(settings.admin_connections_max), certificates)
     server = web.Server(
-        Gate(app, tokens, {operation.identifier: operation for operation in OPERATIONS}).handle,
+        Middleware(
+            app, tokens, {operation.identifier: operation for operation in OPERATIONS}
+        ).handle,
         request_factory=partial(Request, loop=asyncio.get_running_loop()),
         access_log=None,
         auto_decompress=False,  # aiohttp accepts truncated gzip; see `parsing.body`.
