@@ -174,9 +174,9 @@ def parse_field(name: str, text: str) -> Any:
 def parse(text: bytes | str) -> Any:
     """Parse JSON. Raises `UsageError` if it is invalid, repeats a key or is nested too deeply."""
     try:
-        if not isinstance(text, str):  # as in `json.loads`, which builds a decoder for each call
-            text = text.decode(json.detect_encoding(text), "surrogatepass")
-        return _decode(text)
+        return json.loads(
+            text, object_pairs_hook=_unique, parse_constant=_no_constant, parse_float=_finite
+        )
     except UsageError:
         raise
     except RecursionError as error:
@@ -200,8 +200,3 @@ def _finite(text: str) -> float:
 
 def _no_constant(name: str) -> Any:
     raise UsageError(f'{name} is not JSON: write {{"$float": "{float(name)}"}}')
-
-
-_decode = json.JSONDecoder(
-    object_pairs_hook=_unique, parse_constant=_no_constant, parse_float=_finite
-).decode
