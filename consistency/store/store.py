@@ -59,7 +59,7 @@ from quorate.core.values.value_checks import check_text
 log = logging.getLogger("quorate.stores")
 
 LOCALLY: ReadOptions = {"level": "local"}
-Write = Callable[[UpdateRequest], Awaitable[Receipt]]
+Write = Callable[[Writes, UpdateRequest], Awaitable[Receipt]]
 
 
 @dataclass(eq=False, repr=False)
@@ -178,7 +178,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             return await self._write(
                 key,
                 options,
-                lambda asked: self._writes.put(key, data, asked),
+                lambda writes, asked: writes.put(key, data, asked),
                 lambda: [codec.canonical(data)],
             )
 
@@ -219,9 +219,9 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         """
         has_timeout = options.get("timeout") is not None
 
-        def write(asked: UpdateRequest) -> Awaitable[Receipt]:
+        def write(writes: Writes, asked: UpdateRequest) -> Awaitable[Receipt]:
             asked = asked._replace(start_from=check_start_from(start_from), has_timeout=has_timeout)
-            return self._writes.update(key, fn, default, asked)
+            return writes.update(key, fn, default, asked)
 
         return await self._write(check_key(key), options, write, lambda: "update")
 
@@ -247,7 +247,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             return await self.operate(key, state.kind, "reset", [], **options)
         try:
             return await self._write(
-                key, options, lambda asked: self._writes.put(key, None, asked), lambda: "delete"
+                key, options, lambda writes, asked: writes.put(key, None, asked), lambda: "delete"
             )
         except WrongType:  # only the key's owners have its CRDT
             if options.get("consistency"):
@@ -302,7 +302,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         return await self._write(
             check_key(key),
             options,
-            lambda asked: self._writes.cas(key, data, version, asked),
+            lambda writes, asked: writes.cas(key, data, version, asked),
             lambda: [codec.canonical(data), version],
         )
 
@@ -339,7 +339,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         async def attempt(left_s: float) -> Receipt:
             how: UpdateOptions = {"consistency": "strong", "timeout": left_s, "session": session}
             check_key(key)
-            return await self._write(key, how, lambda asked: self._writes.promote(key, asked))
+            return await self._write(key, how, lambda writes, asked: writes.promote(key, asked))
 
         with write_in_flight():
             return await self._plane.group.once.again(
@@ -387,7 +387,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         return await self._write(
             key,
             options,
-            lambda asked: self._writes.operate(key, kind, op, args, asked),
+            lambda writes, asked: writes.operate(key, kind, op, args, asked),
             intent,
             crdt=True,
         )
@@ -716,12 +716,14 @@ class Store(PublicApi, TypedKeys, Generic[V]):
     ) -> Receipt:
         """Make an update. If the store's deletion comes first, make it in the successor.
 
-        `write` must therefore look up `_writes` on each call. `intent` returns what a repeat under
-        the same request ID cannot change.
+        `intent` returns what a repeat under the same request ID cannot change.
         """
         refuse_if_replaced()
         while True:
-            options, core = await self._ready(options), self._core
+            options = await self._ready(options)
+            # Between two attempts, another call may bind this handle to a successor.
+            core = self._core
+            writes = self._writes
             asked = wanted(core, self._defaults, key, options, crdt=crdt)
             if asked.request_id:
                 scope = thing_of(core.name, key)
@@ -730,8 +732,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 asked = asked._replace(intent=arguments, fingerprint=fingerprint)
             try:
                 if asked.retry is None:
-                    return await write(asked)
-                return await self._writes.requests.request(asked, write)
+                    return await write(writes, asked)
+                return await writes.requests.request(asked, partial(write, writes))
             except NoQuorum as error:
                 add_advice(error)
                 raise

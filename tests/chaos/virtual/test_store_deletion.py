@@ -78,6 +78,44 @@ def test_a_read_that_outlasts_its_store_returns_the_value_of_the_successor():
     run_scenario(scenario())
 
 
+def test_a_retry_that_outlasts_its_store_waits_until_the_successor_is_defined():
+    async def scenario():
+        async with VirtualCluster.local(1) as cluster:
+            host = cluster.hosts["a"]
+            store = host.store("s", consistency="eventual")
+            await store.put("k", "deleted", retry=2)  # also defines the store of request IDs
+            writes = store._writes
+            catalog = store._plane.catalog
+            agree = catalog.agree
+            may_fail = asyncio.Event()
+            may_agree = asyncio.Event()
+
+            async def fail_once(*_):
+                del writes.put
+                await may_fail.wait()
+                raise quorate.NotCommitted("the first attempt fails")
+
+            async def slow_agree(*args):
+                await may_agree.wait()
+                await agree(*args)
+
+            writes.put = fail_once
+            catalog.agree = slow_agree
+            writing = asyncio.ensure_future(store.put("k", "new", retry=2, timeout=60))
+            await asyncio.sleep(0.1)
+            await host.delete_store("s")
+            await asyncio.sleep(1)
+            reading = asyncio.ensure_future(store.get("other", timeout=60))  # binds the handle
+            may_fail.set()
+            await asyncio.sleep(5)
+            assert not writing.done()
+            may_agree.set()
+            await asyncio.gather(writing, reading)
+            assert await store.get("k") == "new"
+
+    run_scenario(scenario())
+
+
 def test_only_a_store_with_keys_blocks_a_stop():
     async def scenario():
         async with VirtualCluster.local(3, **FAST) as cluster:
