@@ -31,8 +31,9 @@ class _Register[P](DotStore[P]):
         data = element_bytes(args[0], REGISTER_BYTES_MAX, "a value") if op == "set" else None
         self.remove_all(delta.context)
         if data is not None:
-            for store in (self, delta):
-                store.put_dot(actor, seq, self._payload(stamp, data))
+            payload = self._payload(stamp, data)
+            self.put_dot(actor, seq, payload)
+            delta.put_dot(actor, seq, payload)
 
     @abstractmethod
     def _payload(self, stamp: int, data: bytes) -> P: ...

@@ -100,7 +100,8 @@ class NodesStep:
     def on_answer(self, whole: Round, answer: Message, then: Next, stop: Stop) -> None:
         at = messages.shorts_of(answer, "at", BUCKETS // FAN_OUT)
         theirs = messages.digests_of(answer, "own", len(at) * FAN_OUT)
-        if any(node // FAN_OUT not in self._partitions for node in at):
+        asked = set(self._partitions)
+        if any(node // FAN_OUT not in asked for node in at):
             raise Malformed("an answer names nodes that were not asked for")
         tree = whole.tree(self._store)
         listed: list[int] = []

@@ -38,15 +38,16 @@ class Announcements:
         stores = self.replica.key_states.stores
         own = [_checksum(name) for name in stores if stores[name].has_had_keys]
         heard = self.replica.log.meta(USED_STORES)
-        self._used = dict[int, None].fromkeys(own + (codec.loads(heard) if heard else []))
+        self._used_stores: list[int] = [*dict.fromkeys(own + (codec.loads(heard) if heard else []))]
         """The stores that have had keys on any host. The list only grows."""
+        self._is_used = set(self._used_stores)
         self._sent_stores: dict[str, int] = {}
-        """By peer, how many of `_used` it has been sent since the last `hello`."""
+        """By peer, how many of `_used_stores` it has been sent since the last `hello`."""
         self._greeted: set[str] = set()
 
     def on_first_key(self, store: str) -> None:
         """Announce a store's first key without waiting for the next tick."""
-        self._used[_checksum(store)] = None
+        self._add(_checksum(store))
         if not self.replica.key_owners.everywhere and not self._is_due:
             self._is_due = True
             self.replica.scheduler.call_soon(self.tell)
@@ -55,13 +56,19 @@ class Announcements:
         """Record the stores that a peer has announced. A `hello` lists all of them."""
         if is_hello:
             self._greeted.add(peer)
-        if set(checksums) - self._used.keys():
-            self._used |= dict.fromkeys(checksums)
-            self.replica.log.put_meta(USED_STORES, codec.dumps(list(self._used)))
+        if not self._is_used.issuperset(checksums):
+            for checksum in checksums:
+                self._add(checksum)
+            self.replica.log.put_meta(USED_STORES, codec.dumps(self._used_stores))
+
+    def _add(self, checksum: int) -> None:
+        if checksum not in self._is_used:
+            self._is_used.add(checksum)
+            self._used_stores.append(checksum)
 
     def is_used(self, store: str) -> bool:
         """Return whether any host is known to have had a key of `store`."""
-        return _checksum(store) in self._used
+        return _checksum(store) in self._is_used
 
     def awaited(self) -> list[str]:
         """Return the members that have sent no `hello` yet."""
@@ -89,9 +96,9 @@ class Announcements:
             r=reply,
             e=self.replica.key_owners.epoch,
             w=self.replica.hlc.times_ms(),
-            u=list(self._used),
+            u=self._used_stores[:],
         )
-        self._sent_stores[peer] = len(self._used) if is_sent else 0
+        self._sent_stores[peer] = len(self._used_stores) if is_sent else 0
 
     def tell(self, *, now: bool = False) -> None:
         """Report progress to each peer whose last report is outdated, or to all peers if `now`."""
@@ -104,15 +111,14 @@ class Announcements:
         index = self.replica.progress.strong_index()
         # changes when the wall clock is set
         jumped = round((wall_ms - own_ms) / self._drift_max_ms)
-        used = list(self._used)
-        notification = epoch, vector, heads, jumped, len(used)
+        notification = epoch, vector, heads, jumped, len(self._used_stores)
         for peer in self.replica.key_owners.others():
             announced, at = self._announced.get(peer, (None, 0))
             if announced == notification and not now and self._ticks - at < REPEAT_TICKS:
                 continue
-            unsent = used[self._sent_stores.get(peer, 0) :]
+            unsent = self._used_stores[self._sent_stores.get(peer, 0) :]
             if self.replica.post(
                 peer, "know", e=epoch, v=vector, h=heads, w=times_ms, u=unsent, g=index
             ):
                 self._announced[peer] = (notification, self._ticks)
-                self._sent_stores[peer] = len(used)
+                self._sent_stores[peer] = len(self._used_stores)
