@@ -74,7 +74,7 @@ def _holds(slots: tuple[Slot, ...], compare: Compare) -> bool:
     slot = slots[at]
     present: Any
     if target == "value":
-        present = slot and slot[0]
+        present = None if slot is None else slot[0]
     elif target == "exists":
         present = ("bool", slot is not None)
     else:

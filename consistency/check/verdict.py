@@ -84,7 +84,7 @@ class Verdict:
                 }
                 for anomaly in self.anomalies
             ],
-            "counterexample": example and list(map(_plain, example.operations)),
+            "counterexample": None if example is None else list(map(_plain, example.operations)),
             "notes": self.notes,
         }
 

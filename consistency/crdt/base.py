@@ -54,7 +54,7 @@ class Crdt(ABC):
     context: CausalContext
 
     def __init__(self, context: CausalContext | None = None) -> None:
-        self.context = context or CausalContext()
+        self.context = CausalContext() if context is None else context
 
     def __init_subclass__(cls) -> None:
         super().__init_subclass__()

@@ -77,7 +77,7 @@ def portion(
         actor = 0
         seq = 0
     cut.settle()
-    return DeltaChunk(cut.part, end and (phase, *end))
+    return DeltaChunk(cut.part, None if end is None else (phase, *end))
 
 
 class _ChunkBuilder:

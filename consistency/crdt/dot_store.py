@@ -30,7 +30,7 @@ class DotStore[P](Crdt):
     """A fork copies this many dots of an actor, which is faster than an overlay."""
 
     def __init__(self, context: CausalContext | None = None) -> None:
-        self.context = context or CausalContext()
+        self.context = CausalContext() if context is None else context
         self.dots = {}
 
     def fork(self, context: CausalContext) -> Self:

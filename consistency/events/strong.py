@@ -93,12 +93,12 @@ class StrongStrand:
     def get(self, number: int) -> Event | None:
         """An event, as this host has it."""
         row = self._group.machine.kv_get(self._keys.event(STRONG, number), self._ns)
-        return row and from_row(self._keys.log, STRONG, number, decoded(row.value))
+        return None if row is None else from_row(self._keys.log, STRONG, number, decoded(row.value))
 
     def find(self, event_id: str) -> Event | None:
         """Return the strong event with this ID, if this host has it."""
         row = self._group.machine.kv_get(self._keys.event_id(event_id), self._ns)
-        return row and self.get(codec.decode_value(row.value))
+        return None if row is None else self.get(codec.decode_value(row.value))
 
     def _head(self) -> _Head:
         if (row := self._group.machine.kv_get(self._keys.head, self._ns)) is None:

@@ -83,9 +83,9 @@ class UploadStep:
 
     def request(self, whole: Round) -> tuple[dict[str, Any] | None, Step | None]:
         beside, self.beside = self.beside, None
-        found = self._after and whole.data.part(
-            self.store, self.key, whole.part_bytes, self._after, self.seen
-        )
+        if self._after is None:
+            return None, beside
+        found = whole.data.part(self.store, self.key, whole.part_bytes, self._after, self.seen)
         if found is None:
             return None, beside
         state, self._after = found

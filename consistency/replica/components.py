@@ -324,7 +324,7 @@ class ReplicaComponents:
 
     def _on_flushed(self, group: int) -> None:
         acked = 0 if self.ring is None else self.outgoing.acked_position(self.key_owners.others())
-        if self.log.trim(group, acked):
+        if self.log.trim(group, acked) is not None:
             self.hooks.on_problem(
                 "updates were dropped from the log before every owner had them; a host has been "
                 "unreachable for too long and will be repaired by anti-entropy"

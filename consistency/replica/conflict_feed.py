@@ -99,7 +99,7 @@ def _body(conflict: Conflict) -> bytes:
             conflict.key,
             conflict.resolver,
             conflict.at_ms,
-            conflict.winner and _row(conflict.winner),
+            None if conflict.winner is None else _row(conflict.winner),
             list(map(_row, conflict.losers[:LOSERS_MAX])),
             conflict.reason,
         ]

@@ -39,7 +39,7 @@ class FlushCheckpoint:
     """The last ring that this host used."""
 
     def encode(self) -> bytes:
-        ring = self.ring and self.ring.to_plain()
+        ring = None if self.ring is None else self.ring.to_plain()
         return codec.dumps([self.group, self.head, self.applied, self.collected, self.actors, ring])
 
     @classmethod

@@ -21,7 +21,7 @@ class KeyOwners:
 
     @property
     def ring(self) -> Ring | None:
-        return self.placement and self.placement.ring
+        return None if self.placement is None else self.placement.ring
 
     @property
     def epoch(self) -> int:

@@ -366,7 +366,7 @@ class StoreReplica(ReplicaComponents):
 
     def export(self, store: str, key: str) -> Any | None:
         state = self.key_states.store(store).load(key)
-        return state and state.wire()
+        return None if state is None else state.wire()
 
     def export_or_cut(self, store: str, key: str) -> Any | None:
         """Return a key's state or, if the key was deleted, the cut that removes stale copies."""
@@ -382,14 +382,14 @@ class StoreReplica(ReplicaComponents):
     def known(self, store: str, key: str) -> Any | None:
         self.exchange.join_parts_of(store, key)
         state = self.key_states.store(store).load(key)
-        return state and large_updates.seen_of(state)
+        return None if state is None else large_updates.seen_of(state)
 
     def part(
         self, store: str, key: str, bytes_max: int, after: Place, seen: Any | None
     ) -> tuple[Any, Place | None] | None:
         """A part of a long state, see `merkle.ports.Replica`. Raises `Malformed`."""
         state = self.key_states.store(store).load(key)
-        return state and large_updates.part_of(state, bytes_max, after, seen)
+        return None if state is None else large_updates.part_of(state, bytes_max, after, seen)
 
     def absorb(self, entries: list[list[Any]], done: Callable[[AbsorbResult], None]) -> None:
         """Join states from an exchange; see `merkle.ports.Replica`."""

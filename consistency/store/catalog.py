@@ -39,7 +39,7 @@ def has_definitions(machine: Machine) -> bool:
 def stored_value(group: Group, key: str) -> Any:
     """Return the value of one of quorate's own keys on this host, or None."""
     row = group.machine.kv_get(key, NAMESPACE)
-    return row and record_of(row).value
+    return None if row is None else record_of(row).value
 
 
 class Catalog:

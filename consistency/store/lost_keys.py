@@ -68,7 +68,7 @@ class LostKeys:
         machine = await self._group.read_point("linearizable", None)
         known = self.latest
         row = machine.kv_get(KEY, NAMESPACE)
-        is_recent = known and (stamp - known.stamp) >> MS_SHIFT < SAME_LOSS_MS
+        is_recent = known is not None and (stamp - known.stamp) >> MS_SHIFT < SAME_LOSS_MS
         if known and is_recent and set(hosts) <= set(known.hosts):
             return
         loss = Loss(machine.first_revision, machine.applied_index + 1, stamp, sorted(hosts))

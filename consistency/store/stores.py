@@ -301,7 +301,7 @@ class HostStores:
 
     def _merge_of(self, name: str) -> Any:
         parts = self._parts.get(name)
-        return parts and parts.core.definition.merge
+        return None if parts is None else parts.core.definition.merge
 
     def _on_placement(self) -> None:
         for name, parts in self._parts.items():

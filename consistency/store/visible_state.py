@@ -55,7 +55,7 @@ class View(NamedTuple):
     """The highest stamp that the read observed."""
 
     def to_plain(self) -> list[Any]:
-        version = self.version and list(self.version)
+        version = None if self.version is None else list(self.version)
         return [*self[:3], version, list(self.siblings), self.conflict, flat(self.saw), self.stamp]
 
     @classmethod

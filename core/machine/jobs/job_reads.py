@@ -42,7 +42,7 @@ class JobReads:
         job = f"{queue}*{id_}".encode()
         if (record := self._store.get(JOBS, job_rows.RECORD + job)) is None:
             row = table.old.row(queue, id_) if table.old.may_remain else None
-            return row and (row, table.old.value(queue, id_))
+            return None if row is None else (row, table.old.value(queue, id_))
         value = job_rows.inline_value(record)
         if value is None:
             value = self._store.get(JOBS, job_rows.VALUE + job) or b""

@@ -70,7 +70,7 @@ class LegacyJobs:
 
     def row(self, queue: str, id_: str) -> JobRow | None:
         record = self._kv.record(JOBS, f"{queue}*{id_}")
-        return record and _read_row(record.value, record.mod_revision)
+        return None if record is None else _read_row(record.value, record.mod_revision)
 
     def value(self, queue: str, id_: str) -> bytes:
         record = self._kv.record(VALUES, f"{queue}*{id_}")
