@@ -365,13 +365,15 @@ class Recorder:
 
 def cut(operations: Iterable[Operation], position: int) -> list[Operation]:
     """Return the history before `position`. Operations that were in flight become unknown."""
-    return [
-        replace(op, outcome="unknown", result=None, ended=NEVER, end=None)
-        if position <= op.ended != NEVER
-        else op
-        for op in operations
-        if op.invoked < position
-    ]
+    kept: list[Operation] = []
+    for operation in operations:
+        if operation.invoked >= position:
+            continue
+        if operation.ended >= position and operation.ended != NEVER:
+            kept.append(replace(operation, outcome="unknown", result=None, ended=NEVER, end=None))
+        else:
+            kept.append(operation)
+    return kept
 
 
 def describe(operation: Operation) -> str:

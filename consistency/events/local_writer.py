@@ -91,9 +91,12 @@ class LocalEventWriter:
         key = self._keys.event(made.strand, made.number)
         try:
             kept = await storage.put(key, to_row(made), options)
-        except (QuorateError, asyncio.CancelledError) as error:
-            if getattr(error, "outcome", "unknown") != "not_applied":
+        except QuorateError as error:
+            if error.outcome != "not_applied":
                 self._doubt(made, options)
+            raise
+        except asyncio.CancelledError:
+            self._doubt(made, options)
             raise
         self._used(made)
         return Written(made, kept, False)

@@ -130,7 +130,7 @@ class EventIdIndex:
 
 
 END_STAMP = 1 << 63
-"""It is later than any event."""
+"""A stamp that is later than any event's."""
 FIRST_STAMP = 1 << 48
 """Above every version, and below the stamp of any time after February 1970."""
 

@@ -93,12 +93,14 @@ class Flusher:
 
     def flush(self, done: Done | None) -> None:
         """Write all synced updates to the states on disk, then call `done(error or None)`."""
-        if done is not None:
-            (self._waiting if self._running else self._callbacks).append(done)
         if self._running:
             self._again = True
+            if done is not None:
+                self._waiting.append(done)
             return
         self._running = True
+        if done is not None:
+            self._callbacks.append(done)
         self._timer.cancel()
         self._timer = NO_TIMER
         mark = self.snapshot()

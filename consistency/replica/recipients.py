@@ -81,4 +81,4 @@ def _batch(position: int, body: bytes) -> batches.Batch:
 def _restricted(body: bytes, batch: batches.Batch, rows: list[batches.Update]) -> bytes:
     if len(rows) == len(batch.updates):
         return body
-    return batches.encode_batch(batches.Batch(*batch[:-1], rows))
+    return batches.encode_batch(batch._replace(updates=rows))

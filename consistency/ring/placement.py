@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import lru_cache
 from hashlib import blake2b
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 from zlib import crc32
 
 from quorate.consistency.merkle.tree import PAGES
@@ -211,7 +211,9 @@ class Placement:
         """The partitions whose updates go to both hosts."""
         return self.held(one, replicas) & self.held(other, replicas)
 
-    def _partitions(self, column: str, host: str, replicas: int) -> frozenset[int]:
+    def _partitions(
+        self, column: Literal["owners", "former", "destinations"], host: str, replicas: int
+    ) -> frozenset[int]:
         """Return the partitions for which that column of the table names `host`."""
         key = column, host, replicas
         if key not in self._sets:

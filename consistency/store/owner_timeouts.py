@@ -94,12 +94,12 @@ class OwnerTimeouts:
 
     def is_answering(self, peer: str) -> bool:
         """Return whether `peer` has answered within `RECENT_S`, and no answer is late."""
-        return not (
-            self._age_s(self._answered_at, peer) > RECENT_S
-            or self.is_silent(peer)
-            or self._age_s(self._pong_at, peer) > REPORT_AGE_MAX_S
-            or self._is_overdue(peer, self._asked_at.get(peer, inf), LATE_S)
-        )
+        if self._age_s(self._answered_at, peer) > RECENT_S or self.is_silent(peer):
+            return False
+        if self._age_s(self._pong_at, peer) > REPORT_AGE_MAX_S:
+            return False
+        asked_at = self._asked_at.get(peer)
+        return asked_at is None or not self._is_overdue(peer, asked_at, LATE_S)
 
     def _is_overdue(self, peer: str, sent_at: float, by_s: float) -> bool:
         return self._now() - sent_at >= by_s + 2 * (self._rtt_s(peer) or 0.0)

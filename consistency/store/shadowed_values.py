@@ -103,6 +103,7 @@ class ShadowedValues:
                 and entry.value not in (None, record.value)
             ]
             replica = plane.replica
+            # Old values that fill an incomplete shard are not conflicts.
             if late and replica.merger.is_complete(replica.key_states.store(store), key):
                 self._report(store, key, record, late, "hidden")
 

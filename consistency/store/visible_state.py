@@ -56,7 +56,16 @@ class View(NamedTuple):
 
     def to_plain(self) -> list[Any]:
         version = None if self.version is None else list(self.version)
-        return [*self[:3], version, list(self.siblings), self.conflict, flat(self.saw), self.stamp]
+        return [
+            self.type,
+            self.exists,
+            self.value,
+            version,
+            list(self.siblings),
+            self.conflict,
+            flat(self.saw),
+            self.stamp,
+        ]
 
     @classmethod
     def from_plain(cls, plain: Any) -> View:

@@ -445,7 +445,8 @@ class Writes:
             deps[GROUP] = past.strong
         request_id = wanted.request_id
         done = await self.requests.find(self._core, key, wanted) if request_id else None
-        if again := done is not None:
+        again = done is not None
+        if again:
             if not is_repeat(done.fingerprint, wanted.fingerprint):
                 raise reuse_error(self._core.what(key), request_id)
         else:
