@@ -111,18 +111,25 @@ class RingContext:
         _PeerSync(self, peer, parts, done).go()
 
 
-class PeerBackoff(dict[str, float]):
-    """When each peer may be tried again after a failed exchange."""
+class PeerBackoff:
+    """Delays the next exchange with each peer after a failed one."""
 
     def __init__(self, context: RingContext) -> None:
         self._context = context
+        self._retry_at: dict[str, float] = {}
 
     def on_failed(self, peer: str) -> None:
-        self[peer] = self._context.now() + self._context.config.retry_s
+        self._retry_at[peer] = self._context.now() + self._context.config.retry_s
+
+    def forget(self, peer: str) -> None:
+        self._retry_at.pop(peer, None)
+
+    def clear(self) -> None:
+        self._retry_at.clear()
 
     def allows(self, peer: str) -> bool:
         """Return whether the peer is reachable, and its backoff has ended."""
-        return peer in self._context.up and self._context.now() >= self.get(peer, 0.0)
+        return peer in self._context.up and self._context.now() >= self._retry_at.get(peer, 0.0)
 
 
 @dataclass(eq=False, repr=False)

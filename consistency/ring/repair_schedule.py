@@ -56,7 +56,7 @@ class RepairSchedule:
 
     def on_peer_up(self, peer: str) -> None:
         """Handle a reconnected peer. The host with the lower ID starts the exchange."""
-        self._backoff.pop(peer, None)
+        self._backoff.forget(peer)
         if self._context.host_id < peer:
             self._want(peer)
         self.work()
