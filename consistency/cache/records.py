@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import Refused, UsageError
-from quorate.core.structures.shapes import as_list
+from quorate.core.structures.type_guards import as_list
 from quorate.core.values import codec
 from quorate.core.values.value_checks import writable
 

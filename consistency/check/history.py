@@ -16,7 +16,7 @@ from typing import Any, Literal
 from quorate.consistency.check.values import Actor, Versions, named_versions, show
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.structures.dicts import without_empty
-from quorate.core.structures.shapes import is_dict, is_list_or_tuple
+from quorate.core.structures.type_guards import is_dict, is_list_or_tuple
 
 Type = Literal["invoke", "ok", "fail", "unknown"]
 Outcome = Literal["ok", "fail", "unknown"]

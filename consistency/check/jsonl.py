@@ -12,7 +12,7 @@ from typing import Any, Literal, NoReturn
 
 from quorate.consistency.check.history import Event, History, MalformedHistory, pair
 from quorate.consistency.check.values import Actor, is_a, named_versions
-from quorate.core.structures.shapes import as_list, is_dict, is_int
+from quorate.core.structures.type_guards import as_list, is_dict, is_int
 
 LINE_BYTES_MAX = 16 * 1024 * 1024
 TYPES: dict[str, Literal["invoke", "ok", "fail", "unknown"]] = {

@@ -26,7 +26,7 @@ from quorate.consistency.check.validation import listed, malformed, pair, rows, 
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly
 from quorate.consistency.check.wgl import State
-from quorate.core.structures.shapes import as_dict, is_dict
+from quorate.core.structures.type_guards import as_dict, is_dict
 
 ANY = ("any",)
 """The placeholder for a result that was not recorded. No frozen value equals it."""

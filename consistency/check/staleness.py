@@ -19,7 +19,7 @@ from quorate.consistency.check.validation import malformed, number
 from quorate.consistency.check.values import Actor, Versions
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.consistency.check.version_vectors import VersionVectors, is_read, is_write
-from quorate.core.structures.shapes import as_dict, is_dict, is_list
+from quorate.core.structures.type_guards import as_dict, is_dict, is_list
 
 
 class _Acknowledged:

@@ -6,7 +6,7 @@ from typing import Any
 
 from quorate.consistency.check.history import MalformedHistory, Operation
 from quorate.consistency.check.values import is_a, show
-from quorate.core.structures.shapes import is_list_or_tuple
+from quorate.core.structures.type_guards import is_list_or_tuple
 
 
 def malformed(op: Operation, text: str) -> MalformedHistory:

@@ -10,7 +10,7 @@ import json
 from collections.abc import Hashable, Mapping
 from typing import Any, cast
 
-from quorate.core.structures.shapes import is_dict, is_list_or_tuple
+from quorate.core.structures.type_guards import is_dict, is_list_or_tuple
 
 Actor = int | str
 Versions = Mapping[Actor, int]

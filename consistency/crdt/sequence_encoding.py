@@ -23,7 +23,7 @@ from quorate.consistency.crdt.limits import PATH_LEVELS_MAX, PATH_LEVELS_TOTAL_M
 from quorate.consistency.crdt.positions import LEVEL, SPACE, Place
 from quorate.consistency.crdt.values import listed, named, natural, value_bytes, whole
 from quorate.consistency.versions.context import GREATEST_ACTOR, CausalContext
-from quorate.core.structures.shapes import is_int
+from quorate.core.structures.type_guards import is_int
 from quorate.core.values.codec import Malformed
 
 Item = tuple[Place, int, bytes]

@@ -25,7 +25,7 @@ from quorate.consistency.crdt.sequence_encoding import Item, read_items, rename_
 from quorate.consistency.crdt.values import element_bytes, shown
 from quorate.consistency.versions.context import CausalContext
 from quorate.core.errors import LimitExceeded, UsageError
-from quorate.core.structures.shapes import is_int
+from quorate.core.structures.type_guards import is_int
 
 _FEW = 64
 

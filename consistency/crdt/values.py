@@ -14,7 +14,7 @@ from typing import Any, Final, cast
 from uuid import UUID  # tidy-ok: only the type of a value
 
 from quorate.core.errors import LimitExceeded
-from quorate.core.structures.shapes import is_dict, is_list, is_list_or_tuple
+from quorate.core.structures.type_guards import is_dict, is_list, is_list_or_tuple
 from quorate.core.values.codec import (
     Malformed,
     decode_value,

@@ -16,7 +16,7 @@ from typing import Any, Final, Generic, NamedTuple, cast
 
 from quorate.consistency.replica.states import flat
 from quorate.core.errors import CompareFailed, LimitExceeded, UsageError
-from quorate.core.structures.shapes import as_list, is_list
+from quorate.core.structures.type_guards import as_list, is_list
 from quorate.core.values import value_checks
 from quorate.core.values.codec import show_parts
 from quorate.core.values.typed import V

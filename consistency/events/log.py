@@ -33,7 +33,7 @@ from quorate.core.group.fingerprints import read_listing
 from quorate.core.group.watch import as_type
 from quorate.core.machine.request_ids import DIGEST_BYTES, is_repeat
 from quorate.core.structures.dicts import totals
-from quorate.core.structures.shapes import is_int
+from quorate.core.structures.type_guards import is_int
 from quorate.core.system.clock import countdown
 from quorate.core.telemetry import tracing
 from quorate.core.values import codec

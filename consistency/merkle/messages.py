@@ -35,7 +35,7 @@ from typing import Any, cast
 
 from quorate.consistency.merkle.ports import Message, Place
 from quorate.consistency.merkle.tree import PAGES, unpack
-from quorate.core.structures.shapes import are_all, is_int
+from quorate.core.structures.type_guards import are_all, is_int
 from quorate.core.values import codec
 from quorate.core.values.codec import Malformed
 

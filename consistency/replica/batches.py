@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from quorate.core.structures.shapes import are_all, as_list, is_dict, is_int, is_list
+from quorate.core.structures.type_guards import are_all, as_list, is_dict, is_int, is_list
 from quorate.core.values import codec
 from quorate.core.values.codec import Malformed
 

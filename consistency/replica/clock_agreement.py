@@ -14,7 +14,7 @@ from typing import Any
 from quorate.consistency.replica.outgoing import CLOCK_RETRY_S
 from quorate.consistency.replica.parts import ReplicaParts
 from quorate.consistency.versions.hlc import ClockAhead
-from quorate.core.structures.shapes import is_list
+from quorate.core.structures.type_guards import is_list
 from quorate.core.values.codec import Malformed
 
 

@@ -10,7 +10,7 @@ from quorate.consistency.crdt.delta_chunks import START, Place, alive_bytes, por
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.states import CrdtState, KeyState, RegisterState, Vector
 from quorate.consistency.versions.context import CausalContext, Spans
-from quorate.core.structures.shapes import is_list
+from quorate.core.structures.type_guards import is_list
 from quorate.core.values.codec import Malformed
 
 # --------------------------------------------------------------------------------------------------

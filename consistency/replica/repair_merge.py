@@ -27,7 +27,7 @@ from quorate.consistency.replica.states import (
 from quorate.consistency.versions.hlc import ClockAhead
 from quorate.consistency.versions.vectors import beyond, covers
 from quorate.core.errors import UsageError
-from quorate.core.structures.shapes import as_list
+from quorate.core.structures.type_guards import as_list
 from quorate.core.values.codec import Malformed
 
 ABSORB_ENTRIES_MAX = 100_000

@@ -14,8 +14,8 @@ from typing import Any, Final, NamedTuple
 
 from quorate.consistency.crdt import Crdt, decode
 from quorate.consistency.versions.vectors import covers, join_into
-from quorate.core.structures.shapes import as_list, is_dict, is_list
 from quorate.core.structures.tuples import maker
+from quorate.core.structures.type_guards import as_list, is_dict, is_list
 from quorate.core.values import codec
 from quorate.core.values.codec import Malformed
 

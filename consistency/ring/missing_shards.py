@@ -20,7 +20,7 @@ from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.ring.context import SYNCS_MAX, PeerBackoff, RingContext
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Shard
 from quorate.core.structures.dicts import without_empty
-from quorate.core.structures.shapes import is_int
+from quorate.core.structures.type_guards import is_int
 from quorate.core.values.codec import Malformed
 
 NOBODY: frozenset[str] = frozenset()

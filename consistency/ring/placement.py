@@ -17,7 +17,7 @@ from zlib import crc32
 
 from quorate.consistency.merkle.tree import PAGES
 from quorate.core.errors import UsageError
-from quorate.core.structures.shapes import is_dict, is_int, is_list_or_tuple
+from quorate.core.structures.type_guards import is_dict, is_int, is_list_or_tuple
 
 PARTITIONS = PAGES
 TOGETHER = "quorate."

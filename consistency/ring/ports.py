@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, Protocol
 from quorate.consistency.merkle.ports import Replica
 from quorate.consistency.ring.placement import Ring
 from quorate.core.errors import UsageError
-from quorate.core.structures.shapes import is_dict, is_int
+from quorate.core.structures.type_guards import is_dict, is_int
 
 EMPTY = "empty"
 COPY = "copy"

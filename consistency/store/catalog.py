@@ -25,7 +25,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.submitter import Applied
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.results import is_failed
-from quorate.core.structures.shapes import as_dict, is_int, is_list
+from quorate.core.structures.type_guards import as_dict, is_int, is_list
 
 NAMESPACE = "quorate"
 KEY_PREFIX = "store/"

@@ -12,7 +12,7 @@ from typing import Any, Final, cast
 
 from quorate.consistency.store.context import StoreContext
 from quorate.core.errors import NotCommitted, UsageError
-from quorate.core.structures.shapes import are_all, is_int
+from quorate.core.structures.type_guards import are_all, is_int
 from quorate.core.values import codec
 
 REST: Final = "store.rest"

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final, Literal, NamedTuple
 
 from quorate.core.errors import NoQuorum, UsageError
-from quorate.core.structures.shapes import is_int
+from quorate.core.structures.type_guards import is_int
 
 PlainLevel = Literal["strong", "session", "eventual"]
 """The update levels of values that are not CRDTs."""

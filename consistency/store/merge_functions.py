@@ -14,7 +14,7 @@ from itertools import combinations
 from typing import Any, Final
 
 from quorate.core.errors import QuorateError, UsageError
-from quorate.core.structures.shapes import is_dict, is_list_or_tuple
+from quorate.core.structures.type_guards import is_dict, is_list_or_tuple
 from quorate.core.values import codec
 
 MergeFunction = Callable[[list[Any]], Any]

@@ -50,7 +50,7 @@ from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import NoQuorum, NotFound, UsageError, WrongType
 from quorate.core.group.fingerprints import current_attempt, read_listing
-from quorate.core.structures.shapes import is_int
+from quorate.core.structures.type_guards import is_int
 from quorate.core.system.fence import fenced_by, write_in_flight
 from quorate.core.values import codec, typed
 from quorate.core.values.typed import D, TypeForm, V, W

@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.replica.states import flat, from_flat
 from quorate.core.errors import ForgedToken, LimitExceeded
-from quorate.core.structures.shapes import is_list
+from quorate.core.structures.type_guards import is_list
 from quorate.core.values import codec
 
 VERSION: Final = 1

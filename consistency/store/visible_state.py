@@ -29,7 +29,7 @@ from quorate.consistency.store.receipts import Version
 from quorate.consistency.strong_plane import ABSENT, StrongRecord
 from quorate.consistency.versions.vectors import join_into
 from quorate.core.errors import Siblings, TooManySiblings
-from quorate.core.structures.shapes import are_all
+from quorate.core.structures.type_guards import are_all
 from quorate.core.values import codec
 
 REGISTER = "register"

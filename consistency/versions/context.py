@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from itertools import batched, pairwise
 from typing import Any, Final
 
-from quorate.core.structures.shapes import is_list
+from quorate.core.structures.type_guards import is_list
 from quorate.core.values.codec import Malformed
 
 GREATEST_SEQ: Final = (1 << 63) - 1

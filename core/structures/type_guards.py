@@ -1,6 +1,6 @@
-"""Tests for the shape of decoded data and of arguments.
+"""Type guards for decoded data and for arguments.
 
-Unlike `isinstance`, the tests for containers give the items the type `Any`.
+Unlike `isinstance`, the guards for containers give the items the type `Any`.
 """
 
 from __future__ import annotations
