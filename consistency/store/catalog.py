@@ -25,7 +25,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.submitter import Applied
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.results import is_failed
-from quorate.core.structures.shapes import as_dict, is_int, is_list
+from quorate.core.structures.type_guards import as_dict, is_int, is_list
 
 NAMESPACE = "quorate"
 KEY_PREFIX = "store/"
@@ -39,7 +39,7 @@ def has_definitions(machine: Machine) -> bool:
 def stored_value(group: Group, key: str) -> Any:
     """Return the value of one of quorate's own keys on this host, or None."""
     row = group.machine.kv_get(key, NAMESPACE)
-    return row and record_of(row).value
+    return None if row is None else record_of(row).value
 
 
 class Catalog:

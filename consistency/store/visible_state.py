@@ -29,7 +29,7 @@ from quorate.consistency.store.receipts import Version
 from quorate.consistency.strong_plane import ABSENT, StrongRecord
 from quorate.consistency.versions.vectors import join_into
 from quorate.core.errors import Siblings, TooManySiblings
-from quorate.core.structures.shapes import are_all
+from quorate.core.structures.type_guards import are_all
 from quorate.core.values import codec
 
 REGISTER = "register"
@@ -55,8 +55,17 @@ class View(NamedTuple):
     """The highest stamp that the read observed."""
 
     def to_plain(self) -> list[Any]:
-        version = self.version and list(self.version)
-        return [*self[:3], version, list(self.siblings), self.conflict, flat(self.saw), self.stamp]
+        version = None if self.version is None else list(self.version)
+        return [
+            self.type,
+            self.exists,
+            self.value,
+            version,
+            list(self.siblings),
+            self.conflict,
+            flat(self.saw),
+            self.stamp,
+        ]
 
     @classmethod
     def from_plain(cls, plain: Any) -> View:
