@@ -27,8 +27,8 @@ from quorate.core.overload_errors import is_plain_timeout
 from quorate.hosts.agents.model import failed_starts
 from quorate.hosts.agents.model.classes import BUILT_IN
 from quorate.hosts.agents.model.crashes import has_survived
-from quorate.hosts.agents.model.group_rows import row_of
 from quorate.hosts.agents.model.hooks import shared
+from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.agents.model.names import check_name
 from quorate.hosts.agents.state.interrupted_starts import WAITING, has_begun
 from quorate.hosts.api.agent import Agent
@@ -152,7 +152,7 @@ class Keeper(Agent):
         kept: dict[str, int] = await self.state.get("lives", default={})
         stored: dict[str, list[int]] = await self.state.get(WAITING, default={})
         lives = dict(kept)
-        waiting = {name: row_of(_Restart, one) for name, one in stored.items()}
+        waiting = {name: from_fields(_Restart, one) for name, one in stored.items()}
         before = dict(waiting)
         try:
             await self._count_deaths(lives, waiting)

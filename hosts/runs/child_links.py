@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core.machine import commands
 from quorate.core.values import codec
-from quorate.hosts.agents.model.group_rows import row_of
+from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.runs.rows import (
     CONTINUE,
     LINK,
@@ -79,7 +79,7 @@ class Link(NamedTuple):
 
 def link_of(row: StepRow | None) -> Link | None:
     """Decode the row of a link."""
-    return None if row is None else row_of(Link, codec.decode_value(row.value))
+    return None if row is None else from_fields(Link, codec.decode_value(row.value))
 
 
 def link_write(parent: str, name: str, link: Link) -> commands.Command:

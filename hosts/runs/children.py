@@ -23,7 +23,7 @@ from quorate.core.telemetry import tracing
 from quorate.core.values import codec
 from quorate.hosts.agents.messaging.guaranteed_tells import start_recipient
 from quorate.hosts.agents.model.envelope import decode_call
-from quorate.hosts.agents.model.group_rows import transact
+from quorate.hosts.agents.model.transactions import transact
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.runs import child_links
 from quorate.hosts.runs.child_links import Link
@@ -184,10 +184,9 @@ class Children:
                         return
         raise Fenced(f"agent {self.activation.name!r} left this host", outcome="unknown")
 
-    async def _propose(self, command: Command, size_bytes: int) -> bool:
-        return await transact(
-            self._group, command, size_bytes, CALL_S, f"a child of run {self.journal.id!r}"
-        )
+    def _propose(self, command: Command, size_bytes: int) -> Awaitable[bool]:
+        what = f"a child of run {self.journal.id!r}"
+        return transact(self._group, command, size_bytes, CALL_S, what)
 
     async def wait_kept(self) -> None:
         """Wait until all operations are committed. Raises `Fenced`."""

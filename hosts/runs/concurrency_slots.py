@@ -13,8 +13,8 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.machine.watches import changed_keys
-from quorate.hosts.agents.model.group_rows import transact
 from quorate.hosts.agents.model.leader_task import LeaderTask
+from quorate.hosts.agents.model.transactions import transact
 from quorate.hosts.runs import concurrency_keys
 from quorate.hosts.runs.rows import RUNS, page_of
 

@@ -19,7 +19,7 @@ from quorate.core.errors import QuorateError
 from quorate.core.machine import commands
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.values import codec
-from quorate.hosts.agents.model.group_rows import row_of
+from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.runs import rows
 from quorate.hosts.runs.child_links import described_children
 from quorate.hosts.runs.concurrency_keys import place_of
@@ -57,7 +57,7 @@ def stored_position(machine: Machine, id_: str, agent: str) -> Position:
     record = machine.kv_get(rows.step_key(id_, rows.POSITION), rows.STEPS)
     is_current = listed and record and listed.mod_revision == record.mod_revision  # not woken since
     if record and is_current and (row := rows.read_step(record.value)):
-        return row_of(Position, codec.decode_value(row.value))
+        return from_fields(Position, codec.decode_value(row.value))
     prefix = rows.step_key(id_, rows.FAILED)
     for record in machine.kv_rows(prefix, rows.STEPS):
         if (row := rows.read_step(record.value)) and row.failed:
@@ -84,7 +84,7 @@ async def ask_positions(group: Group, run_ids: Sequence[str]) -> dict[str, Posit
                 reported.update(await group.requests.ask(host, POSITIONS, batch, ASK_MAX_S))
 
     await asyncio.gather(*(ask(host, ids) for host, ids in ids_by_host.items() if host))
-    return {id_: row_of(Position, fields) for id_, fields in reported.items()}
+    return {id_: from_fields(Position, fields) for id_, fields in reported.items()}
 
 
 def describe(

@@ -26,8 +26,8 @@ from quorate.core.telemetry.usage_warnings import warn_once
 from quorate.core.values import codec
 from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.model.envelope import encode_call, error_parts
-from quorate.hosts.agents.model.group_rows import result_of, still_absent
 from quorate.hosts.agents.model.message import MIN_VERSION
+from quorate.hosts.agents.model.transactions import propose_or_raise, still_absent
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.runs import concurrency_keys
@@ -207,7 +207,7 @@ class LocalRuns(Deliveries):
         size_bytes = len(body) + 2 * len(writes) * len(id_ + name + key)
         self._starting.set()
         self._starting.clear()
-        _, is_new, found = await result_of(
+        _, is_new, found = await propose_or_raise(
             group, command, size_bytes, timeout, f"start run {id_!r}"
         )
         if not is_new and found[0] is None and parent is None:

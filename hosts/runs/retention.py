@@ -13,8 +13,8 @@ from quorate.core.machine import commands
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.values import codec
 from quorate.hosts.agents.model.envelope import error_parts
-from quorate.hosts.agents.model.group_rows import result_of, still_absent
 from quorate.hosts.agents.model.leader_task import LeaderTask
+from quorate.hosts.agents.model.transactions import propose_or_raise, still_absent
 from quorate.hosts.runs.child_links import (
     cancellation,
     is_current_child,
@@ -178,7 +178,7 @@ class RunCleanup(LeaderTask):
         """Return whether the command was applied, even if its comparisons failed."""
 
         async def applied() -> bool:
-            await result_of(self._group, command, size_bytes, CALL_S, "")
+            await propose_or_raise(self._group, command, size_bytes, CALL_S)
             return True
 
         return bool(await self._attempt("the cleanup of finished runs", applied()))

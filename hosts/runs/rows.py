@@ -21,7 +21,8 @@ from quorate.core.machine.write_batch import STEPS as STEPS
 from quorate.core.telemetry.tracing import Carried
 from quorate.core.values import codec
 from quorate.core.values.value_checks import check_text
-from quorate.hosts.agents.model.group_rows import row_of, same_revision
+from quorate.hosts.agents.model.named_tuples import from_fields
+from quorate.hosts.agents.model.transactions import same_revision
 
 RUNS: Final = "quorate.runs"
 MAIL: Final = "quorate.run.mail"
@@ -348,7 +349,7 @@ def page_of(machine: Machine, ns: str, start: str, limit: int) -> tuple[list[KvR
 def read_step(data: bytes) -> StepRow | None:
     """Decode a step's row. Returns None for a step that must be done again."""
     fields = _fields_of(data)
-    return None if fields is None else row_of(StepRow, fields)
+    return None if fields is None else from_fields(StepRow, fields)
 
 
 def type_of(error: list[Any]) -> str:

@@ -21,7 +21,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.system.clock import countdown
 from quorate.core.values import codec
-from quorate.hosts.agents.model.group_rows import still_absent, transact
+from quorate.hosts.agents.model.transactions import still_absent, transact
 from quorate.hosts.runs import description
 from quorate.hosts.runs.call_scopes import (
     BodyScope,

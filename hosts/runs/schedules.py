@@ -21,8 +21,9 @@ from quorate.core.machine import commands
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.values import codec
 from quorate.core.version import SAFE_DEFAULTS_VERSION
-from quorate.hosts.agents.model.group_rows import row_of, still_absent, transact
 from quorate.hosts.agents.model.leader_task import LeaderTask
+from quorate.hosts.agents.model.named_tuples import from_fields
+from quorate.hosts.agents.model.transactions import still_absent, transact
 from quorate.hosts.runs import concurrency_keys, cron
 from quorate.hosts.runs import schedule_times as times
 from quorate.hosts.runs.rows import (
@@ -88,7 +89,7 @@ class Schedule(_ScheduleFields):
 
 def read_schedule(record: KvRecord) -> ScheduleRow:
     """Decode a row of `SCHEDULES`."""
-    return row_of(ScheduleRow, codec.loads(record.value))
+    return from_fields(ScheduleRow, codec.loads(record.value))
 
 
 def _keyless_run(machine: Machine, name: str, row: ScheduleRow) -> str:

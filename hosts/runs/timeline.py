@@ -19,7 +19,7 @@ from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.values import codec
 from quorate.hosts.agents.model.envelope import decode_call, shortened_trace
-from quorate.hosts.agents.model.group_rows import row_of
+from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.runs.child_links import link_of
 from quorate.hosts.runs.description import ASK_MAX_S
 from quorate.hosts.runs.rows import (
@@ -133,7 +133,7 @@ async def _ask_host(group: Group, id_: str, timeout_s: float) -> tuple[str | Non
     if agent is not None and agent.host:
         with suppress(QuorateError):  # it is unreachable
             found = await group.requests.ask(agent.host, ACTIVE, [id_], min(timeout_s, ASK_MAX_S))
-            return agent.host, None if found is None else row_of(Active, found)
+            return agent.host, None if found is None else from_fields(Active, found)
     return None, None
 
 

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from quorate.core.calls.retry import Retry, backoff_s
 from quorate.core.calls.retry_policy import after_failure
-from quorate.hosts.agents.model.group_rows import row_of
+from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.topics.rows import Row
 from quorate.hosts.user_code.failures import text_of
 
@@ -58,7 +58,7 @@ class FailedAttempt(NamedTuple):
 
 
 def read_claim(plain: list[Any]) -> Claim:
-    return row_of(Claim, plain)
+    return from_fields(Claim, plain)
 
 
 def handed_back(claim: Claim) -> Claim:

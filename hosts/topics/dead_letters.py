@@ -17,7 +17,7 @@ from quorate.core.machine.limits import TXN_OPS_MAX
 from quorate.core.machine.machine import Machine
 from quorate.core.values import codec
 from quorate.hosts.agents.model import durable_message
-from quorate.hosts.agents.model.group_rows import row_of
+from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.agents.model.topic_messages import Message
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.attempts import Claim
@@ -126,7 +126,7 @@ async def page(background: BackgroundWork, topic: str, group: str, after: str) -
     ):
         start = records[-1].key + "\0"
         for record in records:
-            entry = row_of(Entry, codec.loads(record.value))
+            entry = from_fields(Entry, codec.loads(record.value))
             if group not in ("", entry.group):  # `+` sorts directly after `*`
                 start = max(start, record.key.rpartition("*")[0] + "+")
                 continue

@@ -16,7 +16,7 @@ from quorate.core.group.signals import Signal
 from quorate.core.machine.limits import TXN_OPS_MAX
 from quorate.hosts.agents.model.classes import AgentClass
 from quorate.hosts.agents.model.durable_message import retry_fields
-from quorate.hosts.agents.model.group_rows import row_of
+from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.agents.model.topic_messages import handled_by
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork
@@ -42,7 +42,7 @@ class Handler(NamedTuple):
 
 
 def read_handler(plain: list[Any]) -> Handler:
-    return row_of(Handler, plain)
+    return from_fields(Handler, plain)
 
 
 def _handlers_of(cls: AgentClass, kept: Mapping[str, Handler]) -> dict[str, Handler]:

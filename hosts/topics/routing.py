@@ -24,9 +24,9 @@ from quorate.core.machine.write_batch import AGENT_MESSAGES, AgentChange
 from quorate.core.values import codec
 from quorate.hosts.agents.model.durable_message import DurableMessage, list_as_dead, waits
 from quorate.hosts.agents.model.envelope import encode_call
-from quorate.hosts.agents.model.group_rows import same_revision
 from quorate.hosts.agents.model.names import check_name
 from quorate.hosts.agents.model.topic_messages import KEY
+from quorate.hosts.agents.model.transactions import same_revision
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork, Step
 from quorate.hosts.topics.declarations import Handler, read_handler

@@ -21,7 +21,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.write_batch import TOPICS
 from quorate.core.telemetry.tracing import Carried
 from quorate.core.values import codec, typed
-from quorate.hosts.agents.model.group_rows import row_of
+from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.agents.model.topic_messages import Message, check_word
 
 NAMESPACE: Final = TOPICS
@@ -192,13 +192,13 @@ def encode_value(topic: str, value: Any, kind: type[Any] | None) -> bytes:
 
 
 def decode_row(data: bytes) -> Row:
-    return row_of(Row, codec.loads(data))
+    return from_fields(Row, codec.loads(data))
 
 
 def decode_stored(data: bytes) -> Stored:
     fields = codec.loads(data)
     kind = Pack if fields[0] == PACK_FORMAT else Row
-    return row_of(kind, fields)
+    return from_fields(kind, fields)
 
 
 def read_stored(record: bytes) -> Stored:

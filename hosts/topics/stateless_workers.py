@@ -16,7 +16,7 @@ from weakref import WeakValueDictionary
 from quorate.core.errors import Unavailable, UsageError
 from quorate.core.machine import commands
 from quorate.core.values import codec, typed
-from quorate.hosts.agents.model.group_rows import result_of
+from quorate.hosts.agents.model.transactions import propose_or_raise
 from quorate.hosts.topics import attempts, rows
 from quorate.hosts.topics.background import BackgroundWork
 from quorate.hosts.topics.consumers import missed
@@ -126,7 +126,7 @@ class StatelessWorkers:
         grant = commands.lease_grant(int(ttl_s * 1000), take.lease)
         state: State = {"asking": 1, "policy": policy, "lease": take.lease}
         try:
-            await result_of(self._group, grant, 32, None, "lease")
+            await propose_or_raise(self._group, grant, 32, None, "lease")
             with self._delegate(which, state) as share:
                 taken, _ = await share.run(self._group.timeout_s)
         except BaseException:

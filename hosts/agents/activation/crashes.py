@@ -40,8 +40,8 @@ from quorate.hosts.agents.model.crashes import (
 )
 from quorate.hosts.agents.model.failed_agents import pause_key
 from quorate.hosts.agents.model.failed_starts import is_supervised_start
-from quorate.hosts.agents.model.group_rows import deletion_of
 from quorate.hosts.agents.model.leader_task import LeaderTask
+from quorate.hosts.agents.model.transactions import deletion_of
 from quorate.hosts.agents.state.interrupted_starts import follows_lost_start
 
 if TYPE_CHECKING:

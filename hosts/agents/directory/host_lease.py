@@ -40,8 +40,8 @@ from quorate.hosts.agents.directory.hosts import (
 )
 from quorate.hosts.agents.model.classes import Classes
 from quorate.hosts.agents.model.context import AgentContext
-from quorate.hosts.agents.model.group_rows import result_of
 from quorate.hosts.agents.model.task_owner import TaskOwner
+from quorate.hosts.agents.model.transactions import propose_or_raise
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
@@ -177,13 +177,8 @@ class HostLease(TaskOwner):
         self._candidate = lease
         self._plan()
         try:
-            await result_of(
-                group,
-                commands.lease_grant(int(self._ttl_s * 1000), lease),
-                32,
-                JOIN_TIMEOUT_S,
-                "lease of the host's agents",
-            )
+            grant = commands.lease_grant(int(self._ttl_s * 1000), lease)
+            await propose_or_raise(group, grant, 32, JOIN_TIMEOUT_S, "lease of the host's agents")
             if self._now() >= self._expiry() and group.leader:
                 await self._keep_alive(group.leader, lease, self._now())
             if self._now() >= self._expiry() or group.stalled:
@@ -219,7 +214,9 @@ class HostLease(TaskOwner):
         data = row_value(row)
         command = commands.put(PREFIX + row.id, data, row.lease, NAMESPACE)
         self._published = None  # unknown from now on, so a change back is written too
-        await result_of(self._group, command, len(data) + 64, timeout_s, f"row of host {row.id!r}")
+        await propose_or_raise(
+            self._group, command, len(data) + 64, timeout_s, f"row of host {row.id!r}"
+        )
         self._published = row
 
     async def tell(self, timeout: float | None = None) -> None:

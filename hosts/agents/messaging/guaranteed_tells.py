@@ -64,7 +64,6 @@ from quorate.hosts.agents.model.durable_message import (
     target_of,
     waits,
 )
-from quorate.hosts.agents.model.group_rows import result_of, still_absent, transact
 from quorate.hosts.agents.model.message import (
     BEHIND,
     MESSAGE_BYTES,
@@ -76,6 +75,7 @@ from quorate.hosts.agents.model.message import (
 )
 from quorate.hosts.agents.model.names import home_of
 from quorate.hosts.agents.model.task_owner import TaskOwner
+from quorate.hosts.agents.model.transactions import propose_or_raise, still_absent, transact
 from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.state.buffer import OutboxEntry, TurnBuffer
 
@@ -537,13 +537,9 @@ class GuaranteedSender(TaskOwner):
                 ),
             ],
         )
-        await result_of(
-            self._group,
-            command,
-            len(durable.body) + len(durable.why),
-            None,
-            f"keep a dead letter for agent {target!r}",
-        )
+        size_bytes = len(durable.body) + len(durable.why)
+        what = f"keep a dead letter for agent {target!r}"
+        await propose_or_raise(self._group, command, size_bytes, None, what)
 
     # --- shutdown ---------------------------------------------------------------------------------
 

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.values import codec
-from quorate.hosts.agents.model.group_rows import row_of
+from quorate.hosts.agents.model.named_tuples import from_fields
 
 CRASHES: Final = "quorate.crashes"
 GIVEN_UP: Final = "given up"
@@ -93,7 +93,7 @@ def _isolated_from(crashes_max: int) -> int:
 
 def read_record(data: bytes) -> CrashRecord:
     row: Any = read_stamped(data)[1]
-    return row_of(CrashRecord, codec.loads(row))
+    return from_fields(CrashRecord, codec.loads(row))
 
 
 def survival_key(lease: int) -> str:

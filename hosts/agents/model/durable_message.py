@@ -16,7 +16,7 @@ from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.machine.write_batch import AGENT_MESSAGES, STOPPED_AGENTS
 from quorate.core.telemetry.tracing import Carried
 from quorate.core.values import codec
-from quorate.hosts.agents.model.group_rows import row_of
+from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.user_code.remote_errors import class_name
 
 if TYPE_CHECKING:
@@ -96,7 +96,7 @@ def hook_of(key: str, message: DurableMessage) -> str:
 def read_message(data: bytes) -> DurableMessage | None:
     """Decode a stored message. Returns None once it has been handled."""
     row: Any = read_stamped(data)[1]
-    return None if row is None else row_of(DurableMessage, codec.loads(row))
+    return None if row is None else from_fields(DurableMessage, codec.loads(row))
 
 
 def waits(data: bytes) -> bool:

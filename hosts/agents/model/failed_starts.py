@@ -16,7 +16,7 @@ from quorate.core.errors import StartFailed
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.model.classes import BUILT_IN
-from quorate.hosts.agents.model.group_rows import row_of
+from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.agents.model.start_spec import spec_of
 
 NOT_RUN_WAIT_S: Final = 2.0
@@ -55,7 +55,7 @@ def host_lost(name: str) -> StartFailed:
 
 def failure_of(error: BaseException) -> StartFailure:
     """Return the `StartFailure` that an error carries, or an ordinary one if it has none."""
-    return row_of(StartFailure, vars(error).get(_FIELD, ()))
+    return from_fields(StartFailure, vars(error).get(_FIELD, ()))
 
 
 def reason_of(error: BaseException, chars_max: int, *, counts: bool) -> str:

@@ -25,8 +25,8 @@ from quorate.core.machine.machine import Machine
 from quorate.core.structures.dicts import drop_oldest
 from quorate.core.system.tasks import shield
 from quorate.core.values import codec
-from quorate.hosts.agents.model.group_rows import result_of
 from quorate.hosts.agents.model.task_owner import TaskOwner
+from quorate.hosts.agents.model.transactions import propose_or_raise
 from quorate.hosts.agents.ownership import stop_reasons
 from quorate.hosts.agents.ownership.owner_links import lose_agent, run_link
 
@@ -123,7 +123,7 @@ class OwnerLeases(TaskOwner[GroupTransport]):
         try:
             data = codec.encode_value(holding.text)
             command = commands.put(f"{PREFIX}{lease.id}", data, lease.id, NAMESPACE)
-            await result_of(
+            await propose_or_raise(
                 self._group, command, len(data) + 32, timeout_s, f"row of {holding.text}"
             )
         except QuorateError:

@@ -18,7 +18,8 @@ from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.telemetry import tracing
 from quorate.core.values import codec
 from quorate.hosts.agents.model.durable_message import RETRY, retry_fields
-from quorate.hosts.agents.model.group_rows import deletion_of, row_of
+from quorate.hosts.agents.model.named_tuples import from_fields
+from quorate.hosts.agents.model.transactions import deletion_of
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -58,7 +59,7 @@ def _key(holder: ActivationProtocol | AgentRecord, id_: str) -> str:
 
 def _read(record: KvRecord | None) -> Row | None:
     data = None if record is None else read_stamped(record.value)[1]
-    return None if data is None else row_of(Row, codec.loads(data))
+    return None if data is None else from_fields(Row, codec.loads(data))
 
 
 def keep(

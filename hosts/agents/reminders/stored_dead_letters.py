@@ -33,7 +33,7 @@ from quorate.hosts.agents.model.durable_message import (
     read_message,
     target_of,
 )
-from quorate.hosts.agents.model.group_rows import transact
+from quorate.hosts.agents.model.transactions import transact
 from quorate.hosts.user_code.value_validation import loaded
 
 if TYPE_CHECKING:

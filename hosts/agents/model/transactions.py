@@ -1,4 +1,4 @@
-"""Decodes and changes the rows that the parts of a host keep in the replicated state."""
+"""Builds conditional transactions, and proposes commands to the Raft group."""
 
 from __future__ import annotations
 
@@ -10,12 +10,6 @@ from quorate.core.machine import commands, results
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
     from quorate.core.machine.records import KvRecord
-
-
-def row_of[R: tuple[Any, ...]](kind: type[R], fields: Sequence[Any]) -> R:
-    """Build a named tuple, without the trailing fields that a later release has added."""
-    named: Any = kind
-    return named(*fields[: len(named._fields)])
 
 
 def same_revision(record: KvRecord, ns: str) -> commands.Command:
@@ -36,12 +30,12 @@ def deletion_of(records: Sequence[KvRecord], ns: str) -> commands.Command:
     )
 
 
-async def result_of(
+async def propose_or_raise(
     group: GroupTransport,
     command: commands.Command,
     size_bytes: int,
     timeout: float | None,
-    what: str,
+    what: str = "",
 ) -> Any:
     """Propose a command, and return its result. A failure is raised, with `what` as its prefix."""
     _, _, answer = await group.propose(command, size_bytes, timeout)
@@ -51,5 +45,6 @@ async def result_of(
 async def transact(
     group: GroupTransport, txn: commands.Command, size_bytes: int, timeout: float | None, what: str
 ) -> bool:
-    """Propose a transaction like `result_of`, and return whether its comparisons held."""
-    return bool((await result_of(group, txn, size_bytes, timeout, what))[1])
+    """Propose a transaction like `propose_or_raise`, and return whether its comparisons held."""
+    _, _, answer = await group.propose(txn, size_bytes, timeout)
+    return bool(results.raise_for(answer, what)[1])
