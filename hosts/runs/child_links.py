@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from quorate.core.machine import commands
 from quorate.core.values import codec
 from quorate.hosts.agents.model.named_tuples import from_fields
+from quorate.hosts.agents.model.transactions import same_revision
 from quorate.hosts.runs.rows import (
     CONTINUE,
     LINK,
@@ -26,7 +27,6 @@ from quorate.hosts.runs.rows import (
     read_step,
     step_key,
     step_write,
-    unchanged,
 )
 
 if TYPE_CHECKING:
@@ -129,4 +129,4 @@ def cancellation(
         return None
     writes = opening(link.child, run._replace(cancelled=True), 0)
     writes.append(link_write(parent, name, link._replace(cancelled_ms=now_ms)))
-    return commands.txn([unchanged(record)], writes), len(record.value) + 2000
+    return commands.txn([same_revision(record, RUNS)], writes), len(record.value) + 2000

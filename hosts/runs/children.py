@@ -23,7 +23,7 @@ from quorate.core.telemetry import tracing
 from quorate.core.values import codec
 from quorate.hosts.agents.messaging.guaranteed_tells import start_recipient
 from quorate.hosts.agents.model.envelope import decode_call
-from quorate.hosts.agents.model.transactions import transact
+from quorate.hosts.agents.model.transactions import same_revision, transact
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.runs import child_links
 from quorate.hosts.runs.child_links import Link
@@ -44,7 +44,6 @@ from quorate.hosts.runs.rows import (
     read_run,
     step_key,
     stored_run,
-    unchanged,
 )
 from quorate.hosts.runs.step_gate import waiting_for
 from quorate.hosts.runs.watch import answer_of, find_run
@@ -288,7 +287,7 @@ class Children:
         link = link._replace(at_ms=self.journal.now_ms(), moved_to=self.moved_to.get(name, ""))
         put = child_links.link_write(parent, name, link)
         # A proposal that is delayed must not start a child after the parent has failed.
-        same = [unchanged(find_run(self._group, parent)[0])]
+        same = [same_revision(find_run(self._group, parent)[0], RUNS)]
         if record is None or child is None:
             await self._runs.begin(
                 *(link.agent, call.method, *decode_call(call.body)),
@@ -343,7 +342,7 @@ class Children:
         )
         groups = retry_writes(id_, child, steps_of(self._machine, id_), "", now_ms)
         *earlier, last = batches([*groups, [*opening(id_, again, due_ms), put]])
-        same = [*same, unchanged(record)]
+        same = [*same, same_revision(record, RUNS)]
         for writes in earlier:
             if not await self._propose(commands.txn(same, writes), 500 * len(writes)):
                 return

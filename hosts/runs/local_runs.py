@@ -27,7 +27,7 @@ from quorate.core.values import codec
 from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.model.envelope import encode_call, error_parts
 from quorate.hosts.agents.model.message import MIN_VERSION
-from quorate.hosts.agents.model.transactions import propose_or_raise, still_absent
+from quorate.hosts.agents.model.transactions import propose_or_raise, same_revision, still_absent
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.runs import concurrency_keys
@@ -51,7 +51,6 @@ from quorate.hosts.runs.rows import (
     run_write,
     step_write,
     stored_run,
-    unchanged,
     waking,
 )
 from quorate.hosts.runs.step_gate import StepGate
@@ -410,7 +409,9 @@ class LocalRuns(Deliveries):
         else:
             writes = [] if place else concurrency_keys.joining(machine, id_, run, next(self._ties))
             writes += opening(id_, run, concurrency_keys.QUEUED_MS)
-        command = commands.txn([unchanged(record), concurrency_keys.same_place(id_, place)], writes)
+        command = commands.txn(
+            [same_revision(record, RUNS), concurrency_keys.same_place(id_, place)], writes
+        )
         await self._group.propose(command, 2000 + len(record.value), CALL_S)
 
     def _guard_of(self, delivery: Delivery, activation: Activation) -> None:
@@ -505,7 +506,7 @@ class LocalRuns(Deliveries):
             return
         position = running.position().put(running.id)
         command = commands.txn(
-            [unchanged(record, OPEN_RUNS)],
+            [same_revision(record, OPEN_RUNS)],
             [commands.put(key, codec.dumps(until_ms), ns=OPEN_RUNS), position],
         )
         with suppress(QuorateError):

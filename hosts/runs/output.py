@@ -18,6 +18,7 @@ from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine import commands
 from quorate.core.system.tasks import retrieve_error, shield, start_task
 from quorate.core.values import codec
+from quorate.hosts.agents.model.transactions import same_revision
 from quorate.hosts.runs.rows import (
     OWN,
     PIECES,
@@ -29,7 +30,6 @@ from quorate.hosts.runs.rows import (
     read_events,
     read_pieces,
     stamped,
-    unchanged,
 )
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 
@@ -215,7 +215,7 @@ class RunOutput:
         saved_bytes = sum(len(row.key) + len(row.value) for row in records) - len(data)
         if saved_bytes >= SAVED_BYTES_MIN:
             # A merge by another host that reaches beyond these rows changes the first or the last.
-            same = [unchanged(records[0], PIECES), unchanged(records[-1], PIECES)]
+            same = [same_revision(records[0], PIECES), same_revision(records[-1], PIECES)]
             writes = [commands.delete(row.key, PIECES) for row in records[:-1]]
             writes.append(commands.put(records[-1].key, data, ns=PIECES))
             await self._journal.transact(same, writes, len(data))

@@ -14,7 +14,7 @@ from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.values import codec
 from quorate.hosts.agents.model.envelope import error_parts
 from quorate.hosts.agents.model.leader_task import LeaderTask
-from quorate.hosts.agents.model.transactions import propose_or_raise, still_absent
+from quorate.hosts.agents.model.transactions import propose_or_raise, same_revision, still_absent
 from quorate.hosts.runs.child_links import (
     cancellation,
     is_current_child,
@@ -36,7 +36,6 @@ from quorate.hosts.runs.rows import (
     run_write,
     stamped,
     stored_run,
-    unchanged,
 )
 from quorate.hosts.user_code.value_validation import RUN_ARGUMENTS
 
@@ -84,7 +83,7 @@ def closing(machine: Machine, listed: KvRecord, run: RunRow | None) -> Command:
         listed: Its row among the open runs. The command does nothing if that has changed.
         run: The ended run, or None if it was deleted.
     """
-    same = [unchanged(listed, OPEN_RUNS)]
+    same = [same_revision(listed, OPEN_RUNS)]
     writes = [commands.delete(listed.key, OPEN_RUNS)]
     writes += [] if run is None else [indexing(agent_and_id(listed.key)[1], run)]
     key = open_key(run.parent[1], run.parent[0]) if run is not None and run.parent else ""
@@ -240,7 +239,7 @@ class RunCollector(RunCleanup):
             yield still_absent(id_, RUNS), [unlist]
             return
         run = read_run(row.value)
-        same = unchanged(row)
+        same = same_revision(row, RUNS)
         parent = machine.kv_get(run.parent[0], RUNS) if run.parent else None
         if id_ in deleted or (parent is not None and parent.key in deleted):
             return  # the next pass decides
@@ -249,7 +248,7 @@ class RunCollector(RunCleanup):
         elif listed.key not in (_ended_key(0, id_), _ended_key(run.changed_ms, id_)):
             yield same, [unlist, indexing(id_, run)]  # it was retried, and ended again
         elif parent is not None and is_kept_by(machine, parent, row):
-            yield unchanged(parent), [unlist]
+            yield same_revision(parent, RUNS), [unlist]
         else:
             deleted.add(id_)
             yield same, (writes := next_deletes(machine, row))
@@ -380,7 +379,7 @@ class OrphanedRuns(RunCleanup):
         why = error_parts(AgentNotFound(f"agent {agent!r} does not exist"))
         failed = run._replace(status="failed", error=why, changed_ms=now_ms, suspended="")
         command = commands.txn(
-            [unchanged(record)],
+            [same_revision(record, RUNS)],
             [run_write(id_, failed)],
         )
         if not await self._propose(command, 1000 + len(record.value)):

@@ -22,7 +22,6 @@ from quorate.core.telemetry.tracing import Carried
 from quorate.core.values import codec
 from quorate.core.values.value_checks import check_text
 from quorate.hosts.agents.model.named_tuples import from_fields
-from quorate.hosts.agents.model.transactions import same_revision
 
 RUNS: Final = "quorate.runs"
 MAIL: Final = "quorate.run.mail"
@@ -409,11 +408,6 @@ def check_channel(channel: object) -> None:
     """Validate `channel=` of `run.pieces`. Raises `UsageError`."""
     if channel not in ("", "events"):
         raise UsageError(f"channel= must be 'events' or left out, not {channel!r:.60}")
-
-
-def unchanged(record: KvRecord, ns: str = RUNS) -> commands.Command:
-    """Build the comparison that fails if the row was written or deleted after it was read."""
-    return same_revision(record, ns)
 
 
 def run_write(id_: str, run: RunRow) -> commands.Command:

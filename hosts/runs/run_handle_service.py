@@ -21,7 +21,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.system.clock import countdown
 from quorate.core.values import codec
-from quorate.hosts.agents.model.transactions import still_absent, transact
+from quorate.hosts.agents.model.transactions import same_revision, still_absent, transact
 from quorate.hosts.runs import description
 from quorate.hosts.runs.call_scopes import (
     BodyScope,
@@ -51,7 +51,6 @@ from quorate.hosts.runs.rows import (
     status_of,
     step_key,
     stored_run,
-    unchanged,
     waking,
     without_failed_undos,
 )
@@ -286,7 +285,7 @@ class RunHandleService:
     async def _if_same(self, record: KvRecord, to: Changes, size_bytes: int, until: float) -> bool:
         return await transact(
             self._group,
-            commands.txn([unchanged(record), *to[0]], to[1]),
+            commands.txn([same_revision(record, RUNS), *to[0]], to[1]),
             size_bytes + len(record.value) + 500 * len(to[1]),
             max(0.0, until - self._group.clock.monotonic()),
             f"run {self.id!r}",

@@ -23,7 +23,7 @@ from quorate.core.values import codec
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.agents.model.named_tuples import from_fields
-from quorate.hosts.agents.model.transactions import still_absent, transact
+from quorate.hosts.agents.model.transactions import same_revision, still_absent, transact
 from quorate.hosts.runs import concurrency_keys, cron
 from quorate.hosts.runs import schedule_times as times
 from quorate.hosts.runs.rows import (
@@ -34,7 +34,6 @@ from quorate.hosts.runs.rows import (
     opening,
     page_of,
     stored_run,
-    unchanged,
 )
 from quorate.hosts.runs.schedule_times import ScheduleRow
 from quorate.hosts.user_code.value_validation import check_id
@@ -221,7 +220,7 @@ class Schedules(LeaderTask):
             same = [still_absent(name, SCHEDULES)]
             then = []
         else:
-            same = [unchanged(record, SCHEDULES)]
+            same = [same_revision(record, SCHEDULES)]
             then = [commands.delete(_due_key(read_schedule(record).due_ms, name), DUE)]
         size_bytes = 2000
         if row is None:

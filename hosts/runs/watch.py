@@ -23,6 +23,7 @@ from quorate.core.machine import commands
 from quorate.core.values import codec
 from quorate.hosts.agents.model.durable import TakenBack
 from quorate.hosts.agents.model.envelope import error_of
+from quorate.hosts.agents.model.transactions import same_revision
 from quorate.hosts.runs.counters import events_since
 from quorate.hosts.runs.result_metadata import with_note
 from quorate.hosts.runs.rows import (
@@ -39,7 +40,6 @@ from quorate.hosts.runs.rows import (
     read_run,
     read_step,
     stored_run,
-    unchanged,
     waking,
 )
 from quorate.hosts.runs.step_gate import waiting_for
@@ -129,7 +129,9 @@ async def check_suspension(group: Group, id_: str) -> None:
     """
     record, run = find_run(group, id_)
     with suppress(Unavailable):
-        await group.propose(commands.txn([unchanged(record)], [waking(id_, run)]), 1000, None)
+        await group.propose(
+            commands.txn([same_revision(record, RUNS)], [waking(id_, run)]), 1000, None
+        )
         while True:
             with group.subscriptions.under("kv", id_, RUNS) as changes:
                 if find_run(group, id_)[0].version != record.version:
