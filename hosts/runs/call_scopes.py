@@ -223,7 +223,7 @@ class StepScope:
     def _check_deadlock(self, child: Child) -> None:
         activation = self.children.activation
         method = activation.host.services.method_of(child.agent, child.method)
-        machine = activation.host.context.group.machine
+        machine = activation.group.machine
         id_ = self.children.journal.id
         if method and method.policy.exclusive and holder_awaits(machine, child.agent, id_):
             raise UsageError(

@@ -62,7 +62,7 @@ class Journal:
     def __init__(self, bindings: Bindings, activation: Activation, id_: str) -> None:
         self._bindings = bindings
         self._activation = activation
-        self._group = activation.host.context.group
+        self._group = activation.group
         self._machine = self._group.machine
         self._time = self._group.time
         self.id = id_

@@ -265,7 +265,7 @@ class Publisher:
         if turn is None or not turn.can_write:
             return None
         holder = activation_of(turn)
-        is_here = holder.host.context.group.group_id() == self._group.group_id()
+        is_here = holder.group.group_id() == self._group.group_id()
         return turn if is_here and not holder.anonymous else None
 
     def _with_commit(self, turn: Turn, row: Row, request: UpdateRequest) -> Any:

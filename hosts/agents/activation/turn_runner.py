@@ -367,7 +367,7 @@ def check_request(
 ) -> bytes:
     """Return the fingerprint of a call under the caller's own request ID. Raises `UsageError`."""
     assert message.options is not None
-    fingerprint = call_fingerprint(activation.host.context.group, activation.name, message, method)
+    fingerprint = call_fingerprint(activation.group, activation.name, message, method)
     if first is not None and not is_repeat(first.fingerprint, fingerprint):
         raise fingerprints.reuse_error(
             f"agent {activation.name!r}, {message.method}", message.options["request_id"]
