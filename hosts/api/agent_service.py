@@ -151,7 +151,7 @@ class AgentService:
         demand = requirements.demand(
             kind,
             version,
-            memory_mb=known and known.cls.memory_mb,
+            memory_mb=None if known is None else known.cls.memory_mb,
             resources=start["resources"],
             hints=start["hints"],
             needs=start["needs"],

@@ -272,7 +272,7 @@ class LocalRuns(Deliveries):
                 messages.setdefault(key.partition("*")[0], []).append(key)
         for key in woken:
             name, id_ = agent_and_id(key)
-            if running := self._live.get(id_):
+            if (running := self._live.get(id_)) is not None:
                 running.on_notification(dict.fromkeys(messages.pop(id_, ())))
             else:
                 self._look_up(name, id_)
@@ -454,7 +454,7 @@ class LocalRuns(Deliveries):
         """Schedule an unloaded run for the time that the Raft group stores."""
         self.schedule.remove(name, id_)
         due_ms = self._due(name, id_)
-        if due_ms is not None and self._local_record(name):
+        if due_ms is not None and self._local_record(name) is not None:
             self.schedule.add(name, id_, due_ms)
             self._check_soon()
 

@@ -64,7 +64,8 @@ class Directory:
 
     def lookup(self, name: str) -> AgentRecord | None:
         """Return the record of a live agent, or None."""
-        return self._cache.get(name) or self._load(name)
+        record = self._cache.get(name)
+        return self._load(name) if record is None else record
 
     def _load(self, name: str) -> AgentRecord | None:
         self._misses += 1

@@ -249,7 +249,7 @@ class Restarts(TaskOwner):
 
     def check(self, name: str) -> None:
         """Raise `Fenced` while the agent waits for its restart, so that its messages wait too."""
-        if found := self._waiting.get(name):
+        if (found := self._waiting.get(name)) is not None:
             raise Fenced(f"agent {name!r} is about to restart: {found[1]}")
 
     def repair_of(self, activation: Activation) -> Work | None:

@@ -102,9 +102,9 @@ class AnonymousAgents:
 
     def _tie(self, name: str) -> None:
         """End the agent together with the current turn, or else with the current task."""
-        if turn := current_turn.get():
+        if (turn := current_turn.get()) is not None:
             turn.on_closed.append(lambda: self.end(name))
-        elif task := asyncio.current_task():
+        elif (task := asyncio.current_task()) is not None:
             task.add_done_callback(lambda _: self.end(name))
 
     def end(self, name: str) -> None:

@@ -70,12 +70,14 @@ class Flushes:
 
     def on_flushed(self, token: int, hops: int, last: bool) -> None:
         """Record the answer of one host on the route."""
-        if flush := self._waiting.get(token):
-            flush.answers.add(hops)
-            if last:
-                flush.hops = hops
-            if len(flush.answers) == flush.hops + 1:
-                self._end(token, True)
+        flush = self._waiting.get(token)
+        if flush is None:
+            return
+        flush.answers.add(hops)
+        if last:
+            flush.hops = hops
+        if len(flush.answers) == flush.hops + 1:
+            self._end(token, True)
 
     def open(self, target: str, host: str, upto: int) -> None:
         """Tell `host` to accept messages again: the sender has all returned ones up to `upto`."""
@@ -88,7 +90,7 @@ class Flushes:
             self._envelopes.add(host, parts)
 
     def _end(self, token: int, answered: bool) -> None:
-        if flush := self._waiting.pop(token, None):
+        if (flush := self._waiting.pop(token, None)) is not None:
             resolve(flush.waiter, answered)
 
     def stop(self) -> None:

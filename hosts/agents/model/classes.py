@@ -318,7 +318,7 @@ class Classes:
 
     def find(self, kind: str) -> AgentClass:
         """Return the class of a kind. Raises `UnknownClass`."""
-        if found := self._by_kind.get(kind):
+        if (found := self._by_kind.get(kind)) is not None:
             return found
         known = ", ".join(sorted({one.kind for one in self.all()} - {BUILT_IN})) or "none"
         raise UnknownClass(

@@ -43,7 +43,7 @@ class DownNotices(Deliveries):
         if came:
             self._load_again(came)
         for watcher, seq, _, _ in downs:
-            if self._local_record(watcher):
+            if self._local_record(watcher) is not None:
                 self.schedule.add(watcher, seq, AT_ONCE_MS)
                 self._check_soon()
 

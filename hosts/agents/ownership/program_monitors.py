@@ -122,7 +122,7 @@ class Monitors:
         await self._group.read_point("linearizable", self._group.timeout_s)
         if monitor.life or monitor.done:
             return
-        if record := self._group.machine.agent(monitor.name):
+        if (record := self._group.machine.agent(monitor.name)) is not None:
             monitor.life = record.life
         else:
             monitor.end(NOT_FOUND)

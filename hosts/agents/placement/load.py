@@ -159,10 +159,11 @@ class LoadMeter:
 
     def report(self, host: str) -> Report | None:
         """Return a host's last report with its age, or None if it has sent none."""
-        if found := self._reports.get(host):
-            age_s = max(0.0, self._now() - found.at_s)
-            return found._replace(load=found.load._replace(age_s=age_s))
-        return None
+        found = self._reports.get(host)
+        if found is None:
+            return None
+        age_s = max(0.0, self._now() - found.at_s)
+        return found._replace(load=found.load._replace(age_s=age_s))
 
     def load(self, host: str) -> Load | None:
         """Return a host's load, or None if it is unknown."""

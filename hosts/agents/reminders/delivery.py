@@ -98,7 +98,7 @@ class Deliveries(TaskOwner):
     def _local_record(self, name: str) -> AgentRecord | None:
         """Return the record of an agent that is placed on this host."""
         record = self._group.machine.agent(name)
-        return record if record and self._this_host.placed_here(record) else None
+        return record if record is not None and self._this_host.placed_here(record) else None
 
     def _retry_of(self, delivery: Delivery, error: BaseException) -> Retry | None:
         """Return the policy for this error. None: the work has no attempts, and is never dead."""
@@ -228,7 +228,7 @@ class Deliveries(TaskOwner):
 
     def _load(self, name: str) -> None:
         """Load an agent's stored work if the agent is on this host."""
-        if record := self._local_record(name):
+        if (record := self._local_record(name)) is not None:
             self.schedule.set(name, self._standing(record))
         else:
             self.schedule.drop(name)

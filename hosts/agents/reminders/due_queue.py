@@ -120,7 +120,7 @@ class DueQueue:
 
     def drop(self, name: str) -> None:
         """Remove all deliveries of an agent that is no longer on this host."""
-        if rows := self._rows.pop(name, None):
+        if (rows := self._rows.pop(name, None)) is not None:
             self._count -= len(rows)
             self._tidy()
 
