@@ -520,9 +520,8 @@ class StepRunner:
             began = False
             if not in_doubt:  # it counts as running only once its turn has begun
                 await _stoppable(job, task.cancel, self._wait_at_gate(job))
-            ended: asyncio.Future[BaseException | None] = (
-                self._activation.host.context.loop.create_future()
-            )
+            loop = activation.host.context.loop
+            ended: asyncio.Future[BaseException | None] = loop.create_future()
             message = activation.post(work, label=f"step {name}", done=partial(resolve, ended))
             if not in_doubt:
                 job.stop = partial(resolve, ended, None)  # its turn will do nothing

@@ -224,9 +224,8 @@ class Router:
         if wanted is None or not self._group.leads:
             return
         if not any(waits(one.value) for one in machine.kv_rows(f"{name}*t", AGENT_MESSAGES)):
-            await self._background.write(
-                [same_revision(wanted, rows.NAMESPACE)], [rows.delete(key)]
-            )
+            same = same_revision(wanted, rows.NAMESPACE)
+            await self._background.write([same], [rows.delete(key)])
             return
         if machine.agent(name) is None:
             async with self._starting:

@@ -326,7 +326,8 @@ class Guard:
             now_ms = self._group.time.now_ms()
             lease = self._activation.record.lease
             crashes.recorded_under = lease
-            self._is_finished, alone = False, crashes.is_alone(self)
+            alone = crashes.is_alone(self)
+            self._is_finished = False
             await self._commit(record._replace(at_ms=now_ms, lease=lease, alone=alone))
 
     def _give_up(self, record: CrashRecord) -> None:

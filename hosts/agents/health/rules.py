@@ -95,12 +95,14 @@ class HealthHistory:
     @property
     def findings(self) -> list[Finding]:
         """The current findings."""
-        found: dict[Finding, object] = {
-            "high_memory": self.memory_high,
-            "high_cpu": self.throttle_s,
-            "unresponsive": self.overdue,
-        }
-        return [finding for finding, applies in found.items() if applies]
+        found: list[Finding] = []
+        if self.memory_high:
+            found.append("high_memory")
+        if self.throttle_s:
+            found.append("high_cpu")
+        if self.overdue:
+            found.append("unresponsive")
+        return found
 
 
 def evaluate(history: HealthHistory, sample: HealthSample) -> list[RemedyAction]:

@@ -35,9 +35,8 @@ def in_pieces(
     async def run(agent: Any, *args: Any, **kwargs: Any) -> int:
         turn = current_turn.get()
         assert turn is not None
-        stream = (
-            cast(StreamChannel, turn.message.origin) if turn.message.has_option(STREAM) else None
-        )
+        has_reader = turn.message.has_option(STREAM)
+        stream = cast(StreamChannel, turn.message.origin) if has_reader else None
         count = 0
         async with aclosing(method(agent, *args, **kwargs)) as pieces:
             async for piece in pieces:

@@ -15,7 +15,10 @@ if TYPE_CHECKING:
 
 
 class TaskOwner[G: GroupTransport = Group]:
-    """Cancels its tasks, which are called `name`, when the host stops."""
+    """Runs background tasks on the group's event loop, and cancels them when the host stops.
+
+    `name` is the name of those tasks.
+    """
 
     _stopped = False
 

@@ -34,7 +34,8 @@ async def owners_of(owner: Any, leases: OwnerLeases, until: float) -> tuple[str,
         raise LimitExceeded(
             f"{len(wanted)} owners were given; an agent can have at most {AGENT_OWNERS_MAX}"
         )
-    return tuple({await _named(one, leases, until): None for one in wanted})
+    names = [await _named(one, leases, until) for one in wanted]
+    return tuple(dict.fromkeys(names))
 
 
 def _each(owner: Any) -> Iterable[Any]:
