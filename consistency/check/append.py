@@ -172,20 +172,20 @@ def _elements(txn: Txn, txns: Sequence[Txn], writers: dict[Name, int]) -> Iterat
 # --- the order of each list -----------------------------------------------------------------------
 
 
-class Order(NamedTuple):
+class VersionOrder(NamedTuple):
     """The longest observed list of a key, and the operation that read it."""
 
     elements: tuple[Element, ...]
     reader: Operation
 
 
-def _orders(txns: Sequence[Txn]) -> tuple[dict[Any, Order], list[Anomaly]]:
+def _orders(txns: Sequence[Txn]) -> tuple[dict[Any, VersionOrder], list[Anomaly]]:
     """Find each key's longest list, and check that all other reads are prefixes of it."""
-    orders: dict[Any, Order] = {}
+    orders: dict[Any, VersionOrder] = {}
     for txn in txns:
         for key, elements, _ in txn.reads:
             if key not in orders or len(elements) > len(orders[key].elements):
-                orders[key] = Order(elements, txn.op)
+                orders[key] = VersionOrder(elements, txn.op)
     found: list[Anomaly] = []
     for txn in txns:
         for key, elements, _ in txn.reads:
@@ -196,14 +196,14 @@ def _orders(txns: Sequence[Txn]) -> tuple[dict[Any, Order], list[Anomaly]]:
     return orders, found
 
 
-def _lost(txns: Sequence[Txn], orders: dict[Any, Order]) -> Iterator[Anomaly]:
+def _lost(txns: Sequence[Txn], orders: dict[Any, VersionOrder]) -> Iterator[Anomaly]:
     """Find acknowledged elements that no read contains, although a read began later."""
     observed = {key: set(order.elements) for key, order in orders.items()}
-    latest: dict[Any, Order] = {}
+    latest: dict[Any, VersionOrder] = {}
     for txn in txns:
         for key, elements, _ in txn.reads:
             if key not in latest or txn.op.invoked > latest[key].reader.invoked:
-                latest[key] = Order(elements, txn.op)
+                latest[key] = VersionOrder(elements, txn.op)
     for txn in txns:
         if txn.op.outcome != "ok":
             continue
@@ -223,7 +223,7 @@ def _lost(txns: Sequence[Txn], orders: dict[Any, Order]) -> Iterator[Anomaly]:
 # --- dependencies ---------------------------------------------------------------------------------
 
 
-def _graph(txns: list[Txn], writers: dict[Name, int], orders: dict[Any, Order]) -> Graph:
+def _graph(txns: list[Txn], writers: dict[Name, int], orders: dict[Any, VersionOrder]) -> Graph:
     """Build the dependency graph.
 
     Each key gets an extra node, numbered from `len(txns)`. It follows the last observed element and
@@ -253,7 +253,7 @@ def _graph(txns: list[Txn], writers: dict[Name, int], orders: dict[Any, Order]) 
     return graph
 
 
-def _unseen(txns: list[Txn], orders: dict[Any, Order]) -> dict[Any, list[int]]:
+def _unseen(txns: list[Txn], orders: dict[Any, VersionOrder]) -> dict[Any, list[int]]:
     """Return, for each key, the acknowledged transactions with appends that no read observed."""
     seen = {key: set(order.elements) for key, order in orders.items()}
     unseen: dict[Any, list[int]] = {key: [] for key in orders}
@@ -266,7 +266,9 @@ def _unseen(txns: list[Txn], orders: dict[Any, Order]) -> dict[Any, list[int]]:
     return unseen
 
 
-def _reads(graph: Graph, number: int, read: Read, writers: dict[Name, int], order: Order) -> None:
+def _reads(
+    graph: Graph, number: int, read: Read, writers: dict[Name, int], order: VersionOrder
+) -> None:
     """Order a read after the last writer that it saw, and before the next writer."""
     count = len(read.elements) - len(read.own)
     writer = writers.get((read.key, read.elements[count - 1])) if count > 0 else None

@@ -11,7 +11,7 @@ from quorate.consistency.events.event import STRONG, Event, Keys, Version, Versi
 from quorate.consistency.events.fold_runner import FoldRunner
 from quorate.consistency.events.local_writer import LocalEventWriter
 from quorate.consistency.events.log_storage import LogStorage
-from quorate.consistency.events.notifier import Notifier
+from quorate.consistency.events.notifier import ChangeNotifier
 from quorate.consistency.events.reader import (
     END_STAMP,
     EventIdIndex,
@@ -460,7 +460,7 @@ class EventLog:
             await self._reading.strands(how)
             seen = await self._reading.before_stamp(END_STAMP, how)
         shown = RecentIds()
-        with Notifier(self._storage, self._keys.prefix) as notification:
+        with ChangeNotifier(self._storage, self._keys.prefix) as notification:
             while True:
                 notification.clear()
                 length = self._strong.length()
@@ -570,7 +570,7 @@ class EventLog:
 
     # --- waiting and shutdown ---------------------------------------------------------------------
 
-    async def _wait(self, notification: Notifier, length: int) -> None:
+    async def _wait(self, notification: ChangeNotifier, length: int) -> None:
         """Wait until the log may have new events. `length` is the last known strong version."""
         while not notification.is_set() and self._strong.length() == length:
             self._storage.group.check_running()

@@ -18,7 +18,7 @@ RECHECK_S = 5.0
 """A host that owns every key may stop owning them during a wait."""
 
 
-class Notifier(asyncio.Event):
+class ChangeNotifier(asyncio.Event):
     """Signals changes under one prefix in this host's replica."""
 
     def __init__(self, storage: LogStorage, prefix: str) -> None:
@@ -26,7 +26,7 @@ class Notifier(asyncio.Event):
         self._storage = storage
         self._prefix = prefix
 
-    def __enter__(self) -> Notifier:
+    def __enter__(self) -> ChangeNotifier:
         self._cancel = self._storage.on_change(self._prefix, lambda store, key: self.set())
         return self
 
