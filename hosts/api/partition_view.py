@@ -1,8 +1,8 @@
 """Derives a host's partition state from the state of its connections, without I/O.
 
-A change counts once it has lasted for `settle_s`; a shorter outage is just a reconnect. A peer is
-reachable when messages flow in both directions. A dead peer cannot be distinguished from an
-unreachable one.
+A change counts once it has lasted for `settle_s`; a shorter outage is just a reconnect. A peer's
+return counts earlier if another peer is lost meanwhile. A peer is reachable when messages flow in
+both directions. A dead peer cannot be distinguished from an unreachable one.
 """
 
 from __future__ import annotations
@@ -106,13 +106,15 @@ class PartitionView:
             if now - first[0] >= self._settle_s:
                 (found if reached else lost)[peer] = first
         if lost:  # count the peers that have just returned, or a rolling restart seems to lose two
-            found = {peer: first for peer, first in self._changing.items() if peer in self._away}
+            returning = sorted(self._changing.keys() & self._away.keys())
+            found = {peer: self._changing[peer] for peer in returning}
+        # Apply both changes first, so that no event shows a state that never existed.
+        away_since = [self._away.pop(peer)[0] for peer in found]
+        self._away.update(lost)
         events: list[PartitionEvent] = []
         if found:
-            away = min(self._away.pop(peer)[0] for peer in found)
-            events.append(self._event("healed", found, now - away, wall))
+            events.append(self._event("healed", found, now - min(away_since), wall))
         if lost:
-            self._away.update(lost)
             events.append(self._event("partitioned", lost, 0.0, wall))
         for peer in (*lost, *found):
             del self._changing[peer]

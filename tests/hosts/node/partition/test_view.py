@@ -126,3 +126,18 @@ def test_a_rolling_restart_never_seems_to_lose_the_quorum(back_after_s: float) -
     scenario.cut("c").wait(back_after_s).heal("b").wait(2)
     assert scenario.kinds == [("partitioned", ("b",)), ("healed", ("b",)), ("partitioned", ("c",))]
     assert all(event.status.reaches_quorum for event in scenario.events)
+
+
+def test_one_peer_returning_as_another_is_lost_does_not_bring_the_quorum_back() -> None:
+    scenario = Scenario().cut("b", "c", "d").wait(2)
+    since = scenario.view.status().since
+    scenario.cut("e").wait(0.3).heal("b").wait(2)
+    assert scenario.kinds[1:] == [("healed", ("b",)), ("partitioned", ("e",))]
+    assert [event.status.state for event in scenario.events] == ["minority"] * 3
+    assert scenario.view.status().since == since
+
+
+def test_peers_that_are_reported_before_they_settle_are_sorted() -> None:
+    scenario = Scenario().cut("b", "c").wait(2)
+    scenario.cut("e").wait(0.1).heal("c").wait(0.1).heal("b").wait(2)
+    assert scenario.kinds[1:] == [("healed", ("b", "c")), ("partitioned", ("e",))]
