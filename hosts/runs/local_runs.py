@@ -26,8 +26,8 @@ from quorate.core.telemetry.usage_warnings import warn_once
 from quorate.core.values import codec
 from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.model.envelope import encode_call, error_parts
-from quorate.hosts.agents.model.group_rows import result_of, still_absent
 from quorate.hosts.agents.model.message import MIN_VERSION
+from quorate.hosts.agents.model.transactions import propose_or_raise, same_revision, still_absent
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.runs import concurrency_keys
@@ -51,7 +51,6 @@ from quorate.hosts.runs.rows import (
     run_write,
     step_write,
     stored_run,
-    unchanged,
     waking,
 )
 from quorate.hosts.runs.step_gate import StepGate
@@ -207,7 +206,7 @@ class LocalRuns(Deliveries):
         size_bytes = len(body) + 2 * len(writes) * len(id_ + name + key)
         self._starting.set()
         self._starting.clear()
-        _, is_new, found = await result_of(
+        _, is_new, found = await propose_or_raise(
             group, command, size_bytes, timeout, f"start run {id_!r}"
         )
         if not is_new and found[0] is None and parent is None:
@@ -273,7 +272,7 @@ class LocalRuns(Deliveries):
                 messages.setdefault(key.partition("*")[0], []).append(key)
         for key in woken:
             name, id_ = agent_and_id(key)
-            if running := self._live.get(id_):
+            if (running := self._live.get(id_)) is not None:
                 running.on_notification(dict.fromkeys(messages.pop(id_, ())))
             else:
                 self._look_up(name, id_)
@@ -410,7 +409,9 @@ class LocalRuns(Deliveries):
         else:
             writes = [] if place else concurrency_keys.joining(machine, id_, run, next(self._ties))
             writes += opening(id_, run, concurrency_keys.QUEUED_MS)
-        command = commands.txn([unchanged(record), concurrency_keys.same_place(id_, place)], writes)
+        command = commands.txn(
+            [same_revision(record, RUNS), concurrency_keys.same_place(id_, place)], writes
+        )
         await self._group.propose(command, 2000 + len(record.value), CALL_S)
 
     def _guard_of(self, delivery: Delivery, activation: Activation) -> None:
@@ -453,7 +454,7 @@ class LocalRuns(Deliveries):
         """Schedule an unloaded run for the time that the Raft group stores."""
         self.schedule.remove(name, id_)
         due_ms = self._due(name, id_)
-        if due_ms is not None and self._local_record(name):
+        if due_ms is not None and self._local_record(name) is not None:
             self.schedule.add(name, id_, due_ms)
             self._check_soon()
 
@@ -505,7 +506,7 @@ class LocalRuns(Deliveries):
             return
         position = running.position().put(running.id)
         command = commands.txn(
-            [unchanged(record, OPEN_RUNS)],
+            [same_revision(record, OPEN_RUNS)],
             [commands.put(key, codec.dumps(until_ms), ns=OPEN_RUNS), position],
         )
         with suppress(QuorateError):

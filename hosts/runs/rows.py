@@ -21,7 +21,7 @@ from quorate.core.machine.write_batch import STEPS as STEPS
 from quorate.core.telemetry.tracing import Carried
 from quorate.core.values import codec
 from quorate.core.values.value_checks import check_text
-from quorate.hosts.agents.model.group_rows import row_of, same_revision
+from quorate.hosts.agents.model.named_tuples import from_fields
 
 RUNS: Final = "quorate.runs"
 MAIL: Final = "quorate.run.mail"
@@ -348,7 +348,7 @@ def page_of(machine: Machine, ns: str, start: str, limit: int) -> tuple[list[KvR
 def read_step(data: bytes) -> StepRow | None:
     """Decode a step's row. Returns None for a step that must be done again."""
     fields = _fields_of(data)
-    return None if fields is None else row_of(StepRow, fields)
+    return None if fields is None else from_fields(StepRow, fields)
 
 
 def type_of(error: list[Any]) -> str:
@@ -408,11 +408,6 @@ def check_channel(channel: object) -> None:
     """Validate `channel=` of `run.pieces`. Raises `UsageError`."""
     if channel not in ("", "events"):
         raise UsageError(f"channel= must be 'events' or left out, not {channel!r:.60}")
-
-
-def unchanged(record: KvRecord, ns: str = RUNS) -> commands.Command:
-    """Build the comparison that fails if the row was written or deleted after it was read."""
-    return same_revision(record, ns)
 
 
 def run_write(id_: str, run: RunRow) -> commands.Command:

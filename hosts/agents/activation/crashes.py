@@ -40,8 +40,8 @@ from quorate.hosts.agents.model.crashes import (
 )
 from quorate.hosts.agents.model.failed_agents import pause_key
 from quorate.hosts.agents.model.failed_starts import is_supervised_start
-from quorate.hosts.agents.model.group_rows import deletion_of
 from quorate.hosts.agents.model.leader_task import LeaderTask
+from quorate.hosts.agents.model.transactions import deletion_of
 from quorate.hosts.agents.state.interrupted_starts import follows_lost_start
 
 if TYPE_CHECKING:
@@ -326,7 +326,8 @@ class Guard:
             now_ms = self._group.time.now_ms()
             lease = self._activation.record.lease
             crashes.recorded_under = lease
-            self._is_finished, alone = False, crashes.is_alone(self)
+            alone = crashes.is_alone(self)
+            self._is_finished = False
             await self._commit(record._replace(at_ms=now_ms, lease=lease, alone=alone))
 
     def _give_up(self, record: CrashRecord) -> None:
