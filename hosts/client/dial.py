@@ -157,6 +157,10 @@ class Connection:
         """Frames to send about calls that are open on this connection."""
         self.peers: list[Address] | None = None
         """The other members, once this one has named them over a direct connection."""
+        self.has_peers = False
+        """Whether the host's group has other members."""
+        self.founds_by_default = False
+        """Whether the host was neither restored, recovered nor told to found a cluster."""
         self.leaving = asyncio.Event()
         self.silent = asyncio.Event()
         """Set while a pulse is overdue and nothing else arrives either."""
@@ -219,13 +223,14 @@ class Connection:
                 self.calls_max = typed.read(about.get("calls_max", self.calls_max), int, "a limit")
                 version = about.get("commands", self.command_version)
                 self.command_version = typed.read(version, int, "a command version")
+                self.founds_by_default = about.get("founds_by_default") is True
             else:
                 self.grace_s = typed.read(unpack(reply.body), float, "a grace period")
                 self.leaving.set()
         return replies
 
     def _on_hosts(self, route: list[Any], announced: list[str]) -> None:
-        info = self._ws.get_extra_info
+        info, self.has_peers = self._ws.get_extra_info, bool(announced)
         if not route or route != frames.route_of(info("sockname"), info("peername")):
             return  # behind a proxy or a tunnel, the same addresses may belong to other machines
         self.peers = usable_peers(announced, tls=self.address.tls, local=_is_local(route[2]))
@@ -432,6 +437,12 @@ class Dialler:
             if not found.serves:  # such as a lost host that turns up after a recovery
                 raise NotCommitted(
                     f"it belongs to another group ({identity.group}) without a leader"
+                )
+            had_peers = self._last is not None and self._last.has_peers
+            if had_peers and found.founds_by_default and not found.has_peers:
+                raise NotCommitted(
+                    "it has lost its data, and is alone in a new cluster. Start it with an empty "
+                    "folder and `--join`, or with `--found` if the former cluster is gone"
                 )
 
     async def close(self) -> None:

@@ -45,8 +45,8 @@ CALL, CANCEL, READ = 1, 2, 3
 PIECE, ANSWER, ERROR, DROPPED = 4, 5, 6, 7
 """DROPPED: the call was cancelled, and nothing is known of its outcome."""
 HOSTS, LEAVING = 8, 9
-"""Notices, which answer no call. HOSTS: (route, admin addresses of the other members). LEAVING: the
-seconds for which the member still answers; the client should send further calls elsewhere."""
+"""Notices, which answer no call. HOSTS: (route, the admin address of each other member, or "").
+LEAVING: the seconds for which the member still answers; further calls should go elsewhere."""
 HEARTBEAT = 10
 """A notice that the host can serve. It spares an idle client its next pulse."""
 NOTICE_HEADERS: Final = {"Quorate-Notices": "1", "Quorate-Heartbeats": "1"}
@@ -54,8 +54,8 @@ NOTICE_HEADERS: Final = {"Quorate-Notices": "1", "Quorate-Heartbeats": "1"}
 CLIENT_HEADER: Final = "Quorate-Client"
 """The client's release, a space, and its percent-encoded name."""
 ABOUT = 11
-"""The first frame to a client: a map with the host's `release`, the names of its `calls`, and its
-`calls_max`. Later releases may add keys."""
+"""The first frame to a client: a map with the host's `release`, the names of its `calls`, its
+`calls_max`, its `commands` version and `founds_by_default`. Later releases may add keys."""
 PROPOSE: Final = "group.propose"
 UNTAGGED_CALLS: Final = (PROPOSE, "group.read")
 """The calls whose arguments are untagged (see `values.py`). So is the answer to a proposal."""

@@ -217,7 +217,7 @@ class Bootstrap:
         own, theirs = self._journal.group, about.get("group")
         if not own or not theirs or own == theirs:
             return ""
-        if about.get(VOTER) and self._is_alone_by_default():
+        if about.get(VOTER) and self.founds_by_default and len(self._configuration.members) == 1:
             self._yield_to(peer)
         return (
             f"this host belongs to group {own} of the cluster, but host {peer} to group {theirs}: "
@@ -225,10 +225,11 @@ class Bootstrap:
             "until you know which holds your data"
         )
 
-    def _is_alone_by_default(self) -> bool:
-        """Return whether this host is its group's only member, without an operator's decision."""
+    @property
+    def founds_by_default(self) -> bool:
+        """Whether a group of this host alone would exist without an operator's decision."""
         is_restored = self._state.machine.first_revision > 0
-        return len(self._configuration.members) == 1 and not (is_restored or self._settings.found)
+        return not (is_restored or self._settings.found)
 
     def _yield_to(self, peer: str) -> None:
         """Stop serving, and keep a supervisor from starting this folder again."""
@@ -237,7 +238,7 @@ class Bootstrap:
             f"host {self._host_id!r} created a second cluster: host {peer!r} has it as a voter of "
             "another one. To rejoin that cluster, start this host with an empty data folder and "
             f"`--join`; what was written here stays in {self._path}. To keep this cluster instead, "
-            f"stop the other one, and delete {marker}"
+            f"delete {marker}, and start this host with `--found`"
         )
         with suppress(OSError):  # the next start is then stopped in the same way
             write_durably(marker, text.encode(errors="replace"))

@@ -15,10 +15,12 @@ from typing import Any, Final
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
     Forbidden,
+    NotCommitted,
     OutcomeUnknown,
     Overloaded,
     QuorateError,
     RemovedFromCluster,
+    Unavailable,
     Unsupported,
 )
 from quorate.core.group import fingerprints
@@ -56,6 +58,7 @@ NOTICE: Final = frames.Request(frames.CALL, 0, name="a notice")
 """A placeholder request for frames that do not answer a call."""
 PLAIN_PULSES: Final = [pack((0,), "a pulse", is_compact=is_compact) for is_compact in (True, False)]
 """The bodies of a pulse that waits for no revision, and therefore needs no task."""
+NO_ADDRESS: Final = codec.encode_value("")
 UNTRACED: Final = nullcontext()
 ENDS: Final = {frames.ANSWER: "answered", frames.DROPPED: "no answer was given"}
 """How the audit log describes a call that ended without an error."""
@@ -154,7 +157,9 @@ class CallHandler:
         """Tell the client this host's release and calls. For `route`, see `frames.route_of`."""
         self._route = route
         about = {"release": VERSION, "calls": sorted(CALLS), "calls_max": frames.CALLS_MAX}
-        self.send(frames.ABOUT, NOTICE, {**about, "commands": COMMAND_VERSION})
+        by_default = self.host.runtime.bootstrap.founds_by_default
+        about |= {"commands": COMMAND_VERSION, "founds_by_default": by_default}
+        self.send(frames.ABOUT, NOTICE, about)
 
     async def send_away(self, grace_s: float) -> None:
         """Tell the client to use another host, and return when the connection may be closed.
@@ -222,6 +227,8 @@ class CallHandler:
         host, name = self.host, request.name
         if name not in CALLS:
             raise Unsupported(f"host {host.id!r} knows no call {name!r}: is its release older?")
+        if host.failure is not None:
+            raise NotCommitted(f"host {host.id!r} has failed: {host.failure}")
         host.check()
         function, changes, role = CALLS[name]
         demand(role, self.role, f"a change ({name})")
@@ -261,6 +268,11 @@ class CallHandler:
         call.withdraw = None  # it refers to the call, and a cycle would wait for the collector
         del self._open[request.id]
         self._open_bytes -= len(request.body)
+        if kind == frames.ERROR and self.host.failure is not None and request.name != "pulse":
+            # The error is about this host, and the client can continue with another one.
+            self.send(frames.LEAVING, NOTICE, 0.0)
+            if not (call.changes and isinstance(value, Unavailable)):
+                kind, value = frames.DROPPED, None
         try:
             self.send(kind, request, value)
         except QuorateError as unsent:
@@ -320,10 +332,10 @@ class CallHandler:
 
 
 def other_addresses(host: Host) -> list[bytes]:
-    """Return the encoded admin addresses of the other members."""
+    """Return the encoded admin addresses of the other members, "" for one that has none."""
     runtime = host.runtime
     others = (member.id for member in runtime.configuration.members if member.id != host.id)
-    return [address for peer in others if (address := admin_address(runtime, peer))]
+    return [admin_address(runtime, peer) or NO_ADDRESS for peer in others]
 
 
 def _changes(request: frames.Request) -> bool:

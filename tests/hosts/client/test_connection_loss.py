@@ -228,3 +228,34 @@ async def test_a_stream_with_retries_outlives_its_connection_but_not_its_reader(
         assert await anext(stream) == "reader"
         await stream.aclose()
         await asyncio.wait_for(signs["closed"].wait(), 30)
+
+
+@pytest.mark.parametrize(
+    "failure", [quorate.WrongDataFolder, quorate.InvariantBroken, quorate.StorageFailed]
+)
+@scenario
+async def test_the_failure_of_a_host_does_not_reach_its_clients(failure) -> None:
+    tokens = []
+
+    async def lead(token):
+        tokens.append(token)
+        await asyncio.Event().wait()
+
+    async with hosts(3) as cluster, quorate.connect(ports(cluster), **PATIENT) as client:
+        failing, other = cluster.hosts["a"], cluster.hosts["c"]
+        config, members = await client.kv.follow("config/"), await client.registry.follow("fleet/")
+        topic = client.topic("t").watch(after=0)
+        async with other.lock("l"):
+            waits = [client.singleton("s", lead), anext(topic), client.lock("l").__aenter__()]
+            singleton, message, lock = map(asyncio.ensure_future, waits)
+            await until(lambda: tokens)
+            assert client.statistics()["host"] == "a"
+            failing.runtime.on_fatal(failure("injected"))
+            assert await client.kv.get("config/k") is None
+            await other.kv.put("config/k", 1, retry=AGAIN)
+        await other.registry.keep_registered("fleet/c", 2)
+        await other.topic("t").publish("s", 3, consistency="strong", retry=AGAIN)
+        await until(lambda: config.copy() == {"config/k": 1} and members.copy() == {"fleet/c": 2})
+        assert (await message).value == 3 and await lock
+        assert len(tokens) == 1 and not singleton.done()
+        singleton.cancel()

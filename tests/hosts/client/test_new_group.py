@@ -8,9 +8,11 @@ import pytest
 import quorate
 import quorate.sync
 from quorate import Compacted, LockLost, StaleReplica
+from quorate.core.wire.port_allocator import free_addresses
 from quorate.hosts.client.connection import ClusterLink
+from quorate.hosts.node.bootstrap import bootstrap
 from tests.hosts.client.cluster_support import PATIENT, scenario, until
-from tests.hosts.client.support import site_of
+from tests.hosts.client.support import SETTINGS, site_of
 
 pytestmark = pytest.mark.processes
 
@@ -141,6 +143,42 @@ async def test_a_client_skips_a_lost_host_that_turns_up(tmp_path):
             await site.start(peers={}, listen=site.cluster.peers["a"])
             await client.kv.put("k", 1)
             assert client.statistics()["group_changes_total"] == 0
+
+
+@pytest.mark.parametrize("remedy", ["return", "found"])
+@scenario
+async def test_a_client_skips_a_first_host_that_has_lost_its_folder(tmp_path, monkeypatch, remedy):
+    """The other member has no admin API, and is down while the first host starts again."""
+    monkeypatch.setattr(bootstrap, "LISTEN_S", 0)
+    listen, admin, other = free_addresses(3)
+
+    def first(folder, **settings):
+        place = {"data": tmp_path / folder, "listen": listen, "admin": admin}
+        return quorate.Host("a", **place, **SETTINGS, **settings)
+
+    def second():
+        return quorate.Host("b", data=tmp_path / "b", listen=other, join=listen, **SETTINGS)
+
+    async with first("a") as a, quorate.connect(admin, **PATIENT) as client:
+        link = client._parts.link
+        async with second() as b:
+            await b.ready(60)
+            await client.kv.put("k", "old")
+            await until(lambda: link.connection.has_peers)
+            await b.kill()
+            await a.kill()
+        async with first("empty") as alone:
+            await until(lambda: "alone in a new cluster" in link.last_error)
+            with pytest.raises(quorate.NotCommitted, match="--found"):
+                await client.kv.put("k", "lost", timeout=0.2)
+            assert await alone.kv.get("k") is None
+        if remedy == "found":
+            async with first("empty", found=True):
+                assert await client.kv.get("k") is None
+        else:
+            async with first("a"), second():
+                assert await client.kv.get("k") == "old"
+        assert client.statistics()["group_changes_total"] == (remedy == "found")
 
 
 @scenario
