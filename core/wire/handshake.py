@@ -258,7 +258,7 @@ class Acceptor(Handshake):
         _check_version(message)
         me, peer, to = self.me, _id(message, "from"), _id(message, "to")
         if _id(message, "cluster") != me.cluster_id:
-            raise _Refuse(Code.CLUSTER, "this host belongs to another cluster: check cluster_id")
+            raise _Refuse(Code.CLUSTER, "the cluster names differ: check `cluster` (--cluster)")
         if to == ANYBODY:
             raise _Refuse(Code.HERE_IS, me.host_id)
         boot = _bytes(message, "boot", BOOT_BYTES)

@@ -103,6 +103,11 @@ def test_those_who_do_not_are_refused(left: Dialler, right: Acceptor, code: str)
     assert right.state is State.REFUSED
 
 
+def test_the_refusal_of_another_cluster_name_names_the_setting() -> None:
+    _transcript, ends = talk(dialler(replace(A, cluster_id="other")), acceptor())
+    assert "`cluster` (--cluster)" in refusal(ends).text
+
+
 def test_an_acceptor_that_does_not_know_the_secret_is_refused() -> None:
     right = acceptor(replace(B, auth=NoAuth()))
     right.me = replace(B, auth=NoAuth())
