@@ -23,7 +23,7 @@ from quorate.chaos.live.cluster.links import Condition, ProxyLinks
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.port_allocator import free_addresses, free_ports
-from quorate.hosts.node.stalls import heartbeat_process
+from quorate.hosts.node.stalls import heartbeat_process, monitor
 from quorate.hosts.node.stalls.heartbeat_process import HeartbeatProcess
 from tests.certificates import dev_certificates
 from tests.chaos_server import toxiproxy_binary
@@ -207,6 +207,20 @@ async def test_a_killed_heartbeat_process_is_started_again(tmp_path):
             return await sleeper.heartbeat_process() not in (None, killed)
 
         await until(has_new_child)
+
+
+async def test_a_host_starts_a_heartbeat_process_only_once_it_has_agent_classes(monkeypatch):
+    starts = []
+    monkeypatch.setattr(HeartbeatProcess, "start", lambda *_: starts.append(1))
+    monkeypatch.setattr(monitor, "_local", {})
+    async with quorate.Cluster.local(2) as cluster:
+        monitor._local.clear()  # as if each host had its own process
+        await asyncio.sleep(3 * heartbeat_process.PULSE_S)
+        assert not starts
+        cluster.hosts["a"].agents.register(Sleeper)
+        await cluster.hosts["a"].agents.ready(MAX_WAIT_S)
+        await asyncio.sleep(3 * heartbeat_process.PULSE_S)
+        assert starts
 
 
 def test_a_heartbeat_process_that_dies_at_once_is_restarted_with_backoff(monkeypatch):

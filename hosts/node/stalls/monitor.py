@@ -91,11 +91,11 @@ class StallMonitor:
     def _pulse(self) -> None:
         """Tell the heartbeat process that the loop runs, and start that process if it is needed.
 
-        It is needed if this host can run agents, and a peer would not stall along with it.
+        It is needed if this host has a lease for agents, and a peer would not stall along with it.
         """
         host, process = self._host, self._heartbeat_process
         self._pulse_timer = host.loop.call_later(PULSE_S, self._pulse)
-        if process.is_start_due() and host.agents.parts.classes.all():
+        if process.is_start_due() and host.agents.host_lease.lease:
             connected = filter(host.mesh.is_up, self._listeners())
             if any(host.mesh.about(peer).get("folder") not in _local for peer in connected):
                 process.start(host.settings.standstill_max_s)
