@@ -117,7 +117,8 @@ class AdminClient:
         """Yield (kind, data) for each server-sent event, up to and including `end`.
 
         A broken stream resumes after its last event, on any host. Reconnection is attempted for
-        about a minute, or indefinitely if `on_break` is given.
+        about a minute, or indefinitely if `on_break` is given. That hook is not called for a stream
+        that its host has ended cleanly, unless no host then continues it.
         """
         behind: dict[str, str] = {}
         tries = 1
@@ -135,7 +136,9 @@ class AdminClient:
                             yield kind, data
                         if kind == "end":
                             return
-                    raise unreachable(exchange.place, "the stream broke", sent=False)
+                    # A stopping host ends its streams cleanly, and a broken one has raised above.
+                    if on_break is None or not behind:
+                        raise unreachable(exchange.place, "the stream ended early", sent=False)
             except Problem as problem:
                 gone = "status" not in problem.body or _is(problem, "stopped")
                 if on_break is not None and behind and problem.unavailable:
@@ -143,7 +146,7 @@ class AdminClient:
                         on_break(problem)
                 elif tries <= 1 or not gone:
                     raise
-            tries -= 1
+                tries -= 1
             await pause(FOLLOW_AGAIN_S)
 
     async def _lacks_route(self, place: AdminAddress, request: Request, problem: Problem) -> bool:

@@ -111,6 +111,24 @@ async def test_a_watch_goes_on_at_the_next_host_with_values_of_any_size() -> Non
         await events.aclose()
 
 
+@pytest.mark.parametrize("is_killed", [False, True])
+@scenario
+async def test_a_watch_reports_a_break_only_if_its_host_did_not_end_it(is_killed: bool) -> None:
+    async with served() as first, served() as second:
+        start = first.runtime.group.machine.revision + 1
+        for host in (first, second):
+            await host.kv.put("k", 1)
+        await second.kv.put("k", 2)
+        breaks: list[Problem] = []
+        client = AdminClient(f"{first.admin_address},{second.admin_address}", None, 60)
+        events: Any = client.follow("/v1/watch", on_break=breaks.append, from_revision=start)
+        await anext(events)
+        await (first.kill() if is_killed else first.stop())
+        assert (await anext(events))[1]["value"] == 2
+        assert len(breaks) == is_killed
+        await events.aclose()
+
+
 def test_unreachable_addresses_are_reported_in_one_line(
     dead: socket.socket, capsys: pytest.CaptureFixture[str]
 ) -> None:
