@@ -249,6 +249,8 @@ class Runtime(Hooks):
                 self.peer_book.on_stranger(peer, about)
             if self.group.leader is None and was_added_since(journal, about):
                 self.peer_book.admit(peer, about)
+            elif about.get("group") and self._is_removed():  # its log lacks all later members
+                return Refusal(Code.BUSY, f"host {self.host_id!r} is not a member itself")
             if was_removed(journal, peer, about):
                 return Refusal(Code.REMOVED, f"host {peer!r} was removed from the cluster")
             return None
