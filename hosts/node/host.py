@@ -35,6 +35,7 @@ from quorate.core.errors import (
     InvariantBroken,
     NotCommitted,
     QuorateError,
+    RemovedFromCluster,
     Stopped,
     Timeout,
     Unavailable,
@@ -332,7 +333,7 @@ class Host(Client, PublicApi):
 
         Raises:
             Unavailable: The host was not ready in time. The error is a `Timeout` or the specific
-                cause, such as `NoQuorum`.
+                cause, such as `NoQuorum`. `RemovedFromCluster` does not wait for the timeout.
             QuorateError: The host has stopped or failed.
         """
         left = loop_countdown(timeout)
@@ -348,6 +349,10 @@ class Host(Client, PublicApi):
                     return
                 except NotCommitted as unavailable:
                     error = unavailable
+                # A joining host has a leader, although a lagging member may call it removed.
+                is_removed = isinstance(error, RemovedFromCluster) and self.leader is None
+                if is_removed and not self.runtime.bootstrap.may_return:
+                    raise error
             await asyncio.sleep(min(READY_RETRY_S, left()))
         self.check()
         if self._is_opening:

@@ -197,6 +197,14 @@ class Bootstrap:
             return self._journal.folder_id
         return self._journal.ticket
 
+    @property
+    def may_return(self) -> bool:
+        """Whether this host, if it was removed, may be about to become a member again.
+
+        It either asks to be added, or has just started and may have been added while it was down.
+        """
+        return bool(self.ticket) or self._clock.monotonic() - self._began < LISTEN_S
+
     def about(self, peer: str) -> dict[str, str | int]:
         """Return the handshake fields about this host's folder and group."""
         member = self._configuration.get(peer)
