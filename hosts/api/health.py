@@ -118,6 +118,13 @@ class Findings:
                 return report["rejected"][host]
         return ""
 
+    def refusal_by(self, host: str) -> str:
+        """Return why `host` refuses the others as hosts of another cluster, or ""."""
+        for report in self.reports.values():
+            if host in report.get("refusals", ()):
+                return report["refusals"][host]
+        return ""
+
     def version(self, host: str) -> str | None:
         """Return a member's release: from its report, or as it last announced it."""
         announced = {member["id"]: member["version"] for member in self.own["members"]}
@@ -187,7 +194,7 @@ class Health(NamedTuple):
         """The level of the most severe problem, or "ok".
 
         "warning" means that the cluster works but needs attention. "critical" means that strong
-        calls fail, or that a running host has a damaged file.
+        calls fail, that a running host has a damaged file, or that the cluster has split in two.
         """
         return self.problems[0].level if self.problems else "ok"
 
@@ -224,12 +231,21 @@ CLOCK_APART_S: Final = 5.0
 PERSISTENT_ERRORS_SHOWN: Final = 3
 QUEUES_SHOWN: Final = 3
 
-CRITICAL: Final = ("out_of_service", "no_member", "no_space", "no_quorum", "no_leader", "corrupt")
+CRITICAL: Final = (
+    "out_of_service",
+    "no_member",
+    "no_space",
+    "no_quorum",
+    "no_leader",
+    "corrupt",
+    "split_brain",
+)
 STATES: Final = {
     "out_of_service": "out of service",
     "no_space": "disk full",
     "no_quorum": "no quorum",
     "corrupt": "corrupt",
+    "split_brain": "split brain",
     "down": "down",
     "leaving": "leaving",
     "silent": "no answer",
@@ -247,6 +263,7 @@ STATES: Final = {
 """The table label for the hosts that have each kind of problem, the most severe first."""
 KINDS: Final = (
     *dict.fromkeys((*CRITICAL, *STATES)),
+    "old_members",
     "keys_moving",
     "request_ids",
     "agents_unplaced",
@@ -295,6 +312,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
         problems = [*_of_the_group(found), *_of_the_absent(found), *_of_links(found)]
         for host, report in sorted(found.reports.items()):
             problems += _of_host(found, host, report)
+            problems += _of_rivals(host, report)
             problems += _of_certificates(host, report)
             problems += _of_token_files(host, report)
             problems += _of_persistent_errors(host, report)
@@ -425,7 +443,8 @@ def _of_the_group(found: Findings) -> Iterator[DetectedProblem]:
         )
         action = "Free disk space on" if set(missing) <= set(full) else "Bring back"
         remedy = f"{action} {some}{_names(missing)}."
-        if len(present) < needed and not any(map(found.rejection_of, missing)):
+        is_explained = any(found.rejection_of(host) or found.refusal_by(host) for host in missing)
+        if len(present) < needed and not is_explained:
             remedy += (
                 " If the others are running, this side is cut off by a network partition: ask "
                 "one of them. Only if they are permanently lost, run `quorate recover`."
@@ -456,6 +475,13 @@ def _of_the_absent(found: Findings) -> Iterator[DetectedProblem]:
         if rejection := found.rejection_of(host):
             what, _, remedy = rejection.partition(": ")
             yield DetectedProblem("down", [host], what, f"{remedy[0].upper()}{remedy[1:]}.", risk)
+        elif refusal := found.refusal_by(host):
+            what = f"host {host} is running and refuses the other hosts"
+            remedy = (
+                "Check its `cluster` setting. If two clusters are running, stop the one that you "
+                "do not need, and keep its data folders."
+            )
+            yield DetectedProblem("down", [host], what, remedy, refusal)
         elif waits or found.talks_with(host):
             remedy = (
                 "Check whether that host is suspended, swapping or blocked, or has lost its "
@@ -521,6 +547,22 @@ def _of_host(found: Findings, host: str, report: Report) -> Iterator[DetectedPro
         yield DetectedProblem(
             "clock", [host], what, "Synchronize the clocks of all hosts with NTP."
         )
+
+
+def _of_rivals(host: str, report: Report) -> Iterator[DetectedProblem]:
+    if not (rivals := report.get("rivals")):
+        return
+    more = f"host {host} is also a voter of another cluster, with {_names(rivals)}"
+    if report["deliberate"]:
+        remedy = f"Stop {_names(rivals)}. An old member can rejoin with an empty data folder."
+        yield DetectedProblem("old_members", [], "the former cluster still runs", remedy, more)
+    else:
+        what = "the cluster has split in two, and each part may accept writes and grant locks"
+        remedy = (
+            "Find out which part holds your data, and stop the hosts of the other. Keep their data "
+            "folders, and start them with empty ones and `--join`."
+        )
+        yield DetectedProblem("split_brain", [host], what, remedy, more)
 
 
 def _low_bytes(disk: dict[str, int]) -> float:

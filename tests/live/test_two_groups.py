@@ -95,3 +95,6 @@ async def test_a_recovered_host_survives_the_return_of_an_old_member(tmp_path: P
         async with Host("a", data=a.data, listen=cluster.peers["a"], **FAST) as alone:
             await until(lambda: "belongs to group" in str(b.runtime.mesh.reachability()["a"]))
             assert await alone.kv.get("kept", timeout=60) == 1
+            assert "old_members" in [problem.kind for problem in (await alone.health()).problems]
+            health = await b.health()
+            assert "belongs to group" in str(health) and "`quorate recover`" not in str(health)

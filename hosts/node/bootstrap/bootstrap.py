@@ -47,6 +47,8 @@ LISTEN_S = 1.5
 """How long a host without `peers` waits to be dialled. Members redial at least once a second."""
 VOTER = "voter"
 """The handshake key which says that the receiver has been a voter in the sender's group."""
+RIVAL_S = 5.0
+"""How long a host of another group is reported after it last dialled this host as its voter."""
 CHECK_S = 0.25
 REPORT_AFTER_S = 3.0
 """How long a host waits before it logs the reason."""
@@ -167,6 +169,8 @@ class Bootstrap:
         self._peers: Mapping[str, str] = {}
         self._callers: dict[str, PeerMetadata] = {}
         """The hosts with a log that have dialled this host, although it has no `peers`."""
+        self._rivals: dict[str, float] = {}
+        """When each host of another group last dialled this host as its voter."""
         self._unfound = "it has not been resolved yet"
         self.join_problem = ""
         """Why the host at the `join` address cannot be asked, or ""."""
@@ -225,18 +229,26 @@ class Bootstrap:
         own, theirs = self._journal.group, about.get("group")
         if not own or not theirs or own == theirs:
             return ""
-        if about.get(VOTER) and self._is_alone_by_default():
-            self._yield_to(peer)
+        if about.get(VOTER):
+            self._rivals = {host: self._rivals[host] for host in self.rivals()}
+            self._rivals[peer] = self._clock.monotonic()
+            if len(self._configuration.members) == 1 and not self.is_deliberate:
+                self._yield_to(peer)
         return (
             f"this host belongs to group {own} of the cluster, but host {peer} to group {theirs}: "
             "one of them was restored, recovered or bootstrapped separately; keep both folders "
             "until you know which holds your data"
         )
 
-    def _is_alone_by_default(self) -> bool:
-        """Return whether this host is its group's only member, without an operator's decision."""
-        is_restored = self._state.machine.first_revision > 0
-        return len(self._configuration.members) == 1 and not (is_restored or self._settings.found)
+    def rivals(self) -> list[str]:
+        """Return the hosts of other groups that keep dialling this host as one of their voters."""
+        since = self._clock.monotonic() - RIVAL_S
+        return [host for host, at in self._rivals.items() if at > since]
+
+    @property
+    def is_deliberate(self) -> bool:
+        """Whether an operator began this group, with `restore`, `recover` or `found=True`."""
+        return self._state.machine.first_revision > 0 or self._settings.found
 
     def _yield_to(self, peer: str) -> None:
         """Stop serving, and keep a supervisor from starting this folder again."""

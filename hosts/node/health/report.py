@@ -16,6 +16,7 @@ from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.core.machine.limits import REQUESTS_BYTES_MAX
 from quorate.core.raft.slow_member import SLOW_DISK
+from quorate.core.wire.handshake import Code
 from quorate.hosts.agents.model.context import Probe
 from quorate.hosts.node.disk_space.reserve import AMPLE_BYTES
 from quorate.hosts.node.health.status import latencies_of
@@ -34,10 +35,15 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
     stores = runtime.stores
     peers = runtime.replication.lag() if status["in_service"] else {}
     error_log = sorted(runtime.group.error_log.current(), key=lambda one: -one["for_s"])
+    links = runtime.mesh.reachability()
+    refusing = [peer for peer in links if runtime.mesh.refusal(peer) == Code.CLUSTER]
     return {
         **status,
         "at": runtime.clock.wall(),
-        "links": runtime.mesh.reachability(),
+        "links": links,
+        "refusals": {peer: links[peer]["problem"] for peer in refusing},
+        "rivals": runtime.bootstrap.rivals(),
+        "deliberate": runtime.bootstrap.is_deliberate,
         "rejected": dict(runtime.group.versions.rejected),
         "away": list(runtime.partition.status().unreachable),
         "disk": _disk(runtime),

@@ -151,7 +151,7 @@ const TONES = {
   active: ["leader", "running", "waiting", "starting", "migrating"],
   plain: ["voter", "learner", "cancelled", "unknown", "drained", "passive"],
   critical: ["down", "no answer", "cut off", "disk full", "out of service", "no quorum",
-    "failed", "error"],
+    "split brain", "failed", "error"],
 };
 const toneOf = word => Object.keys(TONES).find(tone => TONES[tone].includes(word)) ?? "warning";
 const badge = word => h("span.badge." + toneOf(word), word);

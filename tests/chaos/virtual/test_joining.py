@@ -10,7 +10,9 @@ import pytest
 from quorate import ConfigError, Host, RemovedFromCluster, Timeout, WrongDataFolder
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.chaos.virtual.links import VirtualLinks
+from quorate.core.wire.handshake import PASSING
 from quorate.hosts.node.bootstrap import bootstrap
+from quorate.hosts.node.bootstrap.addresses import MEMBER_AT
 from quorate.hosts.node.bootstrap.bootstrap import decide
 from quorate.hosts.node.membership import voters
 from tests.chaos.virtual.support import roles
@@ -113,6 +115,19 @@ def test_a_deliberate_fresh_start_survives_the_return_of_old_members(decision):
             assert "belongs to group" in str(cluster.hosts["b"].runtime.mesh.reachability()["a"])
             assert await a.kv.get("fresh") == 1
 
+            new_hosts = [host for host in cluster.hosts.values() if host.id in "ad"]
+            expected = {"found": ("old_members", "warning"), "grown": ("split_brain", "critical")}
+            for host in new_hosts:
+                [problem] = (await host.health()).problems
+                assert (problem.kind, problem.level) == expected[decision]
+                assert "hosts b and c" in problem.text
+            [problem] = (await cluster.hosts["b"].health()).problems
+            assert "belongs to group" in problem.text and "Start host" not in problem.remedy
+            for host_id in "bc":
+                await cluster.kill(host_id)
+            await asyncio.sleep(bootstrap.RIVAL_S)
+            assert (await a.health()).ok
+
     run(scenario())
 
 
@@ -172,8 +187,41 @@ def test_a_removed_folder_does_not_rejoin(when):
             await asyncio.sleep(6)
             removed = await cluster.restart("d", peers={}, join="a:1")
             with pytest.raises(RemovedFromCluster):
-                await removed.ready(3)
+                await asyncio.wait_for(removed.ready(60), 3)
             assert roles(first) == "abc/"
+
+    run(scenario())
+
+
+def test_a_removed_host_that_was_added_again_while_it_was_down_becomes_ready():
+    async def scenario():
+        async with VirtualCluster.local(3) as cluster:
+            first, removed = cluster.hosts["a"], cluster.hosts["c"]
+            await first.members.remove("c")
+            with pytest.raises(RemovedFromCluster):
+                await asyncio.sleep(1)
+                await asyncio.wait_for(removed.ready(60), 1)
+            await cluster.stop_host("c")
+            adding = asyncio.create_task(first.members.add("c", "c:1", timeout=60))
+            await asyncio.sleep(10)
+            await (await cluster.restart("c")).ready()
+            await adding
+
+    run(scenario())
+
+
+def test_a_replaced_host_that_still_runs_calls_no_newcomer_removed():
+    async def scenario():
+        async with VirtualCluster.local(3) as cluster:
+            first, replaced = cluster.hosts["a"], cluster.hosts["c"]
+            await (await cluster.restart("d", peers={}, join="a:1")).ready()
+            await first.members.replace("c", "d", "d:1", timeout=30)
+            await asyncio.sleep(10)
+            assert (await first.health()).ok
+            # A newcomer dials c while it replays a configuration from before the replacement.
+            replaying = dict(first.runtime.tell())
+            del replaying[MEMBER_AT]
+            assert replaced.runtime.mesh.admit("e", replaying).code in PASSING
 
     run(scenario())
 
