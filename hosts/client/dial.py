@@ -159,8 +159,8 @@ class Connection:
         """The other members, once this one has named them over a direct connection."""
         self.has_peers = False
         """Whether the host's group has other members."""
-        self.founds_by_default = False
-        """Whether the host was neither restored, recovered nor told to found a cluster."""
+        self.is_deliberate = True
+        """Whether an operator began the host's group. A host of 0.4.0 does not say."""
         self.leaving = asyncio.Event()
         self.silent = asyncio.Event()
         """Set while a pulse is overdue and nothing else arrives either."""
@@ -223,7 +223,7 @@ class Connection:
                 self.calls_max = typed.read(about.get("calls_max", self.calls_max), int, "a limit")
                 version = about.get("commands", self.command_version)
                 self.command_version = typed.read(version, int, "a command version")
-                self.founds_by_default = about.get("founds_by_default") is True
+                self.is_deliberate = typed.read(about.get("deliberate", True), bool, "a flag")
             else:
                 self.grace_s = typed.read(unpack(reply.body), float, "a grace period")
                 self.leaving.set()
@@ -439,7 +439,7 @@ class Dialler:
                     f"it belongs to another group ({identity.group}) without a leader"
                 )
             had_peers = self._last is not None and self._last.has_peers
-            if had_peers and found.founds_by_default and not found.has_peers:
+            if had_peers and not (found.has_peers or found.is_deliberate):
                 raise NotCommitted(
                     "it has lost its data, and is alone in a new cluster. Start it with an empty "
                     "folder and `--join`, or with `--found` if the former cluster is gone"

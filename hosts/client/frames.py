@@ -55,7 +55,7 @@ CLIENT_HEADER: Final = "Quorate-Client"
 """The client's release, a space, and its percent-encoded name."""
 ABOUT = 11
 """The first frame to a client: a map with the host's `release`, the names of its `calls`, its
-`calls_max`, its `commands` version and `founds_by_default`. Later releases may add keys."""
+`calls_max`, its `commands` version, and whether its group is `deliberate`. More keys may follow."""
 PROPOSE: Final = "group.propose"
 UNTAGGED_CALLS: Final = (PROPOSE, "group.read")
 """The calls whose arguments are untagged (see `values.py`). So is the answer to a proposal."""

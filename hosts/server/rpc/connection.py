@@ -157,9 +157,8 @@ class CallHandler:
         """Tell the client this host's release and calls. For `route`, see `frames.route_of`."""
         self._route = route
         about = {"release": VERSION, "calls": sorted(CALLS), "calls_max": frames.CALLS_MAX}
-        by_default = self.host.runtime.bootstrap.founds_by_default
-        about |= {"commands": COMMAND_VERSION, "founds_by_default": by_default}
-        self.send(frames.ABOUT, NOTICE, about)
+        about["deliberate"] = self.host.runtime.bootstrap.is_deliberate
+        self.send(frames.ABOUT, NOTICE, {**about, "commands": COMMAND_VERSION})
 
     async def send_away(self, grace_s: float) -> None:
         """Tell the client to use another host, and return when the connection may be closed.
