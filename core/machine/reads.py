@@ -325,6 +325,11 @@ class MachineReads(AgentReads):
         return self._events.gaps[-1][1] if self._events.gaps else 0
 
     @property
+    def inherited_revision(self) -> int:
+        """The last revision that a restored or recovered group shares with its source, or 0."""
+        return self._events.gaps[-1][0] if self._events.gaps else 0
+
+    @property
     def events_oldest_revision(self) -> int:
         return self._events.oldest_revision
 

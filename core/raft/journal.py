@@ -15,7 +15,8 @@ stored mark means that the folder is a copy of unknown age.
 Tables:
 
 - `log`: index (8 bytes, big endian) -> term, previous term, durable commit index, command.
-- `meta`: hard -> [term, vote, commit]; base -> [index, term, generation]; doubt; mark; new.
+- `meta`: hard -> [term, vote, commit]; base -> [index, term, generation]; doubt; mark; new;
+  ticket; found.
 - `terms`: first index -> term.
 - `config`: index -> members.
 """
@@ -57,7 +58,7 @@ class Journal(PySyncObjJournal):
     ) -> None:
         self.folder_id = folder_id
         self.doubt = ""
-        self.is_new = False
+        self.is_new = self.is_found = False
         self.ticket = ""
         self.on_add: Callable[[bytes], None] | None = None
         """Called with each entry's command before the entry is staged."""
@@ -314,6 +315,11 @@ class Journal(PySyncObjJournal):
             self.is_new = is_new
             self._buffer.change("meta", b"new", codec.dumps(is_new))
 
+    def set_found(self) -> None:
+        """Record that an operator has started this folder with `found=True`."""
+        self.is_found = True
+        self._buffer.change("meta", b"found", codec.dumps(True))
+
     def set_ticket(self, ticket: str) -> None:
         """Record the ticket with which this host may rejoin after leaving, or "" for none."""
         if ticket != self.ticket:
@@ -400,7 +406,7 @@ class Journal(PySyncObjJournal):
         self._term, self._vote, self.doubt = recovered.term, recovered.vote, recovered.doubt
         self._term_starts, self._terms = recovered.term_starts, recovered.terms
         self._configurations = recovered.configurations
-        self.is_new = recovered.is_new
+        self.is_new, self.is_found = recovered.is_new, recovered.is_found
         self.ticket = recovered.ticket
         self.last_index = self.durable_last = recovered.last_index
         self._commit = max(min(recovered.commit, recovered.chained_to), self.base_index)

@@ -45,6 +45,7 @@ class RecoveredJournal:
     doubt: str
     mark: str
     is_new: bool
+    is_found: bool
     ticket: str
 
 
@@ -72,6 +73,7 @@ def recover(engine: LogEngine) -> RecoveredJournal:
         doubt="" if doubt is None else str(codec.loads(doubt)),
         mark="" if mark is None else str(codec.loads(mark)),
         is_new=engine.get("meta", b"new") == codec.dumps(True),
+        is_found=engine.get("meta", b"found") == codec.dumps(True),
         ticket=str(codec.loads(engine.get("meta", b"ticket") or codec.dumps(""))),
     )
     _follow_chain(engine, recovered, dict(runs))

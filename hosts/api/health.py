@@ -118,8 +118,8 @@ class Findings:
                 return report["rejected"][host]
         return ""
 
-    def refusal_by(self, host: str) -> str:
-        """Return why `host` refuses the others as hosts of another cluster, or ""."""
+    def foreign_refusal(self, host: str) -> str:
+        """Return the refusal that another cluster gives at the address of `host`, or ""."""
         for report in self.reports.values():
             if host in report.get("refusals", ()):
                 return report["refusals"][host]
@@ -443,7 +443,9 @@ def _of_the_group(found: Findings) -> Iterator[DetectedProblem]:
         )
         action = "Free disk space on" if set(missing) <= set(full) else "Bring back"
         remedy = f"{action} {some}{_names(missing)}."
-        is_explained = any(found.rejection_of(host) or found.refusal_by(host) for host in missing)
+        is_explained = any(map(found.rejection_of, missing)) or any(
+            map(found.foreign_refusal, missing)
+        )
         if len(present) < needed and not is_explained:
             remedy += (
                 " If the others are running, this side is cut off by a network partition: ask "
@@ -475,11 +477,11 @@ def _of_the_absent(found: Findings) -> Iterator[DetectedProblem]:
         if rejection := found.rejection_of(host):
             what, _, remedy = rejection.partition(": ")
             yield DetectedProblem("down", [host], what, f"{remedy[0].upper()}{remedy[1:]}.", risk)
-        elif refusal := found.refusal_by(host):
-            what = f"host {host} is running and refuses the other hosts"
+        elif refusal := found.foreign_refusal(host):
+            what = f"the address of host {host} is answered by another cluster"
             remedy = (
-                "Check its `cluster` setting. If two clusters are running, stop the one that you "
-                "do not need, and keep its data folders."
+                "Check which host listens there, and its `cluster` setting. If two clusters are "
+                "running, stop the one that you do not need, and keep its data folders."
             )
             yield DetectedProblem("down", [host], what, remedy, refusal)
         elif waits or found.talks_with(host):
@@ -552,10 +554,11 @@ def _of_host(found: Findings, host: str, report: Report) -> Iterator[DetectedPro
 def _of_rivals(host: str, report: Report) -> Iterator[DetectedProblem]:
     if not (rivals := report.get("rivals")):
         return
-    more = f"host {host} is also a voter of another cluster, with {_names(rivals)}"
-    if report["deliberate"]:
-        remedy = f"Stop {_names(rivals)}. An old member can rejoin with an empty data folder."
-        yield DetectedProblem("old_members", [], "the former cluster still runs", remedy, more)
+    names = _names(sorted(rivals))
+    more = f"host {host} is also a voter of another cluster, with {names}"
+    if not any(rivals.values()):
+        remedy = f"Stop {names}. An old member can rejoin with an empty data folder."
+        yield DetectedProblem("old_members", [], "old members still run", remedy, more)
     else:
         what = "the cluster has split in two, and each part may accept writes and grant locks"
         remedy = (

@@ -18,7 +18,14 @@ from urllib.parse import unquote
 
 from aiohttp import web
 
-from quorate.core.errors import Forbidden, OutcomeUnknown, QuorateError, Timeout, Unavailable
+from quorate.core.errors import (
+    Forbidden,
+    OutcomeUnknown,
+    QuorateError,
+    Stopped,
+    Timeout,
+    Unavailable,
+)
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.system.clock import SystemClock
 from quorate.core.wire.address import is_loopback
@@ -157,11 +164,21 @@ class Middleware:
             waiting.pop(request, None)
 
 
+def for_caller(request: Request, error: QuorateError) -> QuorateError:
+    """Turn the host's own failure into an `Unavailable`, so that the caller tries another host."""
+    host = request.app[HOST]
+    if error is not host.failure or isinstance(error, Unavailable):
+        return error
+    kind = Stopped if request.method in SAFE else OutcomeUnknown
+    return kind(f"host {host.id!r} has failed: {error}")
+
+
 def _refusal(request: Request, error: Exception) -> web.Response:
     """Return the problem that describes a handler's error."""
     if isinstance(error, web.HTTPException):
         return _http_problem(error)
     if isinstance(error, QuorateError):
+        error = for_caller(request, error)
         return refuse(problem(error, _leader_hint(request.app[HOST], error)))
     if isinstance(error, TimeoutError):
         return refuse(problem(_late(request)))

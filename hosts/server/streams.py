@@ -25,7 +25,7 @@ from quorate.hosts.operations.runs import FollowPieces, FollowRun, described, fi
 from quorate.hosts.operations.snapshots import BackupRequest
 from quorate.hosts.operations.topics import WatchTopic, shown
 from quorate.hosts.server.listener import visit_of
-from quorate.hosts.server.middleware import CLIENT_CONNECTIONS
+from quorate.hosts.server.middleware import CLIENT_CONNECTIONS, for_caller
 from quorate.hosts.server.parsing import is_number, wants_events
 from quorate.hosts.server.request import Request
 from quorate.hosts.server.response_budget import RESPONSES
@@ -83,7 +83,11 @@ async def send_events(
             with suppress(ConnectionError):
                 await request.add_headers(response).prepare(request)
                 await response.write(head.encode())
-                await _send(partial(request.app[RESPONSES].write, visit, response), events, gone)
+                write = partial(request.app[RESPONSES].write, visit, response)
+                try:
+                    await _send(write, events, gone)
+                except QuorateError as error:
+                    await write(encode_event("problem", problem(for_caller(request, error))))
         finally:
             streams.discard(task)
             request.app[WATCHES].discard(gone)
@@ -111,8 +115,6 @@ async def _send(
             waiting = asyncio.ensure_future(anext(events))
     except StopAsyncIteration:
         return
-    except QuorateError as error:
-        await write(encode_event("problem", problem(error)))
     finally:
         waiting.cancel()
         with suppress(asyncio.CancelledError, StopAsyncIteration, QuorateError):

@@ -98,3 +98,16 @@ async def test_a_recovered_host_survives_the_return_of_an_old_member(tmp_path: P
             assert "old_members" in [problem.kind for problem in (await alone.health()).problems]
             health = await b.health()
             assert "belongs to group" in str(health) and "`quorate recover`" not in str(health)
+
+
+@pytest.mark.runner(run=run_real)
+async def test_a_lone_host_survives_a_cluster_that_was_restored_from_it(tmp_path: Path) -> None:
+    peers = {host: f"127.0.0.1:{port}" for host, port in zip("abc", free_ports(3), strict=True)}
+    async with Host("a", data=tmp_path / "source", listen=peers["a"], **FAST) as source:
+        await source.ready(60)
+        await source.kv.put("kept", 1)
+        await source.backup(tmp_path / "backup")
+        quorate.restore(tmp_path / "backup", [tmp_path / host for host in peers], peers=peers)
+        async with Host("b", data=tmp_path / "b", peers=peers, **FAST):
+            await until(source.runtime.bootstrap.rivals)
+            assert await source.kv.get("kept") == 1

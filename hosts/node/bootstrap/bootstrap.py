@@ -44,9 +44,11 @@ TICKET = "join"
 AHEAD_AFTER_S = 3.0
 """With `found=True`, how long to wait for a host that does not answer."""
 LISTEN_S = 1.5
-"""How long a host without `peers` waits to be dialled. Members redial at least once a second."""
+"""How long a host that has started waits to be dialled. Members redial at least once a second."""
 VOTER = "voter"
-"""The handshake key which says that the receiver has been a voter in the sender's group."""
+"""The handshake key for a receiver that has been a voter in the sender's group. Its value is that
+group's `Machine.inherited_revision`."""
+HAS_QUORUM = "has_quorum"
 RIVAL_S = 5.0
 """How long a host of another group is reported after it last dialled this host as its voter."""
 CHECK_S = 0.25
@@ -158,6 +160,8 @@ class Bootstrap:
         self._path = folder.path
         self._state = folder.state
         self._host_id, self._settings, self._journal = host_id, settings, folder.journal
+        if settings.found:
+            folder.journal.set_found()
         self._quarantine = has_quarantined(folder.path)
         self._clock, self._call_later = clock, call_later
         self._began = clock.monotonic()
@@ -169,8 +173,8 @@ class Bootstrap:
         self._peers: Mapping[str, str] = {}
         self._callers: dict[str, PeerMetadata] = {}
         """The hosts with a log that have dialled this host, although it has no `peers`."""
-        self._rivals: dict[str, float] = {}
-        """When each host of another group last dialled this host as its voter."""
+        self._rivals: dict[str, tuple[float, bool]] = {}
+        """When each host of another group last dialled its voter, and whether it had a quorum."""
         self._unfound = "it has not been resolved yet"
         self.join_problem = ""
         """Why the host at the `join` address cannot be asked, or ""."""
@@ -209,17 +213,17 @@ class Bootstrap:
         """
         return bool(self.ticket) or self._clock.monotonic() - self._began < LISTEN_S
 
-    def about(self, peer: str) -> dict[str, str | int]:
+    def about(self, peer: str, *, has_quorum: bool) -> dict[str, str | int]:
         """Return the handshake fields about this host's folder and group."""
-        member = self._configuration.get(peer)
-        return {
-            # Only a voter has its folder recorded, and a host that was merely added has none.
-            **({VOTER: 1} if member is not None and member.folder else {}),
+        fields: dict[str, str | int] = {
             "folder": self._journal.folder_id,
             "group": self._journal.group,
             "empty": int(not self._configuration.members and not self._quarantine),
-            "found": int(self._settings.found),
         }
+        # Only a voter has its folder recorded, and a host that was merely added has none.
+        if (member := self._configuration.get(peer)) is None or not member.folder:
+            return fields | {"found": int(self._settings.found)}
+        return fields | {VOTER: self._state.machine.inherited_revision, HAS_QUORUM: int(has_quorum)}
 
     def why_not(self, peer: str, about: PeerMetadata) -> str:
         """Return the reason to reject a peer, or "".
@@ -229,10 +233,12 @@ class Bootstrap:
         own, theirs = self._journal.group, about.get("group")
         if not own or not theirs or own == theirs:
             return ""
-        if about.get(VOTER):
+        if isinstance(inherited := about.get(VOTER), int):
             self._rivals = {host: self._rivals[host] for host in self.rivals()}
-            self._rivals[peer] = self._clock.monotonic()
-            if len(self._configuration.members) == 1 and not self.is_deliberate:
+            self._rivals[peer] = self._clock.monotonic(), bool(about.get(HAS_QUORUM))
+            # A group that was restored from this host's backup names it as a voter too.
+            may_be_source = 0 < inherited <= self._state.machine.revision
+            if len(self._configuration.members) == 1 and not (self.is_deliberate or may_be_source):
                 self._yield_to(peer)
         return (
             f"this host belongs to group {own} of the cluster, but host {peer} to group {theirs}: "
@@ -240,15 +246,15 @@ class Bootstrap:
             "until you know which holds your data"
         )
 
-    def rivals(self) -> list[str]:
-        """Return the hosts of other groups that keep dialling this host as one of their voters."""
+    def rivals(self) -> dict[str, bool]:
+        """Map the hosts of other groups that dial this voter to whether they reach a quorum."""
         since = self._clock.monotonic() - RIVAL_S
-        return [host for host, at in self._rivals.items() if at > since]
+        return {host: has_quorum for host, (at, has_quorum) in self._rivals.items() if at > since}
 
     @property
     def is_deliberate(self) -> bool:
         """Whether an operator began this group, with `restore`, `recover` or `found=True`."""
-        return self._state.machine.first_revision > 0 or self._settings.found
+        return self._state.machine.first_revision > 0 or self._journal.is_found
 
     def _yield_to(self, peer: str) -> None:
         """Stop serving, and keep a supervisor from starting this folder again."""

@@ -43,7 +43,6 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         "links": links,
         "refusals": {peer: links[peer]["problem"] for peer in refusing},
         "rivals": runtime.bootstrap.rivals(),
-        "deliberate": runtime.bootstrap.is_deliberate,
         "rejected": dict(runtime.group.versions.rejected),
         "away": list(runtime.partition.status().unreachable),
         "disk": _disk(runtime),

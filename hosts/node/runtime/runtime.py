@@ -365,9 +365,10 @@ class Runtime(Hooks):
         """Return this host's handshake fields for a peer, or those that all peers get."""
         # A host that is leaving has its ticket already, but must not use it before its next start.
         ticket = "" if self.departure.is_stopping else self.bootstrap.ticket
+        has_quorum = self.group.quorum_reachable and self.group.leader is not None
         return {
             **({TICKET: ticket} if ticket else {}),
-            **self.bootstrap.about(peer),
+            **self.bootstrap.about(peer, has_quorum=has_quorum),
             **self.own_address.about(),
             **about_membership(self.host_id, self.folder.journal),
             **self.group.versions.announcement(),

@@ -77,7 +77,6 @@ async def serve(request: Request, call: Call, _: Empty) -> web.StreamResponse:
         elif trace.count(name):
             trace.log_write(request, " ".join(("a client's", name, *target)) + with_token, end)
 
-    call.host.check()
     request_handler = CallHandler(call.host, call.role, audit, protocol)
     task = cast("asyncio.Task[Any]", asyncio.current_task())
     loop = asyncio.get_running_loop()

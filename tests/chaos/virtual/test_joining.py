@@ -10,6 +10,9 @@ import pytest
 from quorate import ConfigError, Host, RemovedFromCluster, Timeout, WrongDataFolder
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.chaos.virtual.links import VirtualLinks
+from quorate.core.group.command_versions import COMMANDS_MAX
+from quorate.core.version import COMMAND_VERSION
+from quorate.core.wire import peer_metadata
 from quorate.core.wire.handshake import PASSING
 from quorate.hosts.node.bootstrap import bootstrap
 from quorate.hosts.node.bootstrap.addresses import MEMBER_AT
@@ -93,6 +96,18 @@ def test_a_second_cluster_stops_when_the_members_of_the_first_return():
     run(scenario())
 
 
+def test_the_handshake_has_room_for_all_fields_at_once():
+    async def scenario():
+        async with VirtualCluster.local(2, command_version_max=COMMAND_VERSION) as cluster:
+            runtime = cluster.hosts["a"].runtime
+            runtime.folder.journal.set_ticket("t" * 32)
+            fields = runtime.tell("b")
+            assert {bootstrap.TICKET, bootstrap.VOTER, COMMANDS_MAX} <= fields.keys()
+            assert peer_metadata.checked(fields) == fields
+
+    run(scenario())
+
+
 @pytest.mark.parametrize("decision", ["found", "grown"])
 def test_a_deliberate_fresh_start_survives_the_return_of_old_members(decision):
     async def scenario():
@@ -106,6 +121,9 @@ def test_a_deliberate_fresh_start_survives_the_return_of_old_members(decision):
             machine.disk.wipe(machine.rng)
             a = await cluster.restart("a", peers={}, listen="a:1", found=decision == "found")
             await a.ready()
+            if decision == "found":  # once is enough
+                await cluster.kill("a")
+                a = await cluster.restart("a", peers={}, listen="a:1", found=False)
             if decision == "grown":
                 await (await cluster.restart("d", peers={}, join="a:1")).ready()
             await a.kv.put("fresh", 1)
@@ -116,15 +134,17 @@ def test_a_deliberate_fresh_start_survives_the_return_of_old_members(decision):
             assert await a.kv.get("fresh") == 1
 
             new_hosts = [host for host in cluster.hosts.values() if host.id in "ad"]
-            expected = {"found": ("old_members", "warning"), "grown": ("split_brain", "critical")}
             for host in new_hosts:
                 [problem] = (await host.health()).problems
-                assert (problem.kind, problem.level) == expected[decision]
+                assert (problem.kind, problem.level) == ("split_brain", "critical")
                 assert "hosts b and c" in problem.text
             [problem] = (await cluster.hosts["b"].health()).problems
             assert "belongs to group" in problem.text and "Start host" not in problem.remedy
-            for host_id in "bc":
-                await cluster.kill(host_id)
+            await cluster.kill("c")
+            await asyncio.sleep(2 * bootstrap.RIVAL_S)
+            [problem] = (await a.health()).problems
+            assert (problem.kind, problem.level) == ("old_members", "warning")
+            await cluster.kill("b")
             await asyncio.sleep(bootstrap.RIVAL_S)
             assert (await a.health()).ok
 

@@ -10,7 +10,14 @@ from typing import Any
 
 import pytest
 
-from quorate.core.errors import NoQuorum, OutcomeUnknown, Refused, UsageError
+from quorate.core.errors import (
+    InvariantBroken,
+    NoQuorum,
+    OutcomeUnknown,
+    Refused,
+    UsageError,
+    WrongDataFolder,
+)
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.main import main
 from tests.hosts.client.cluster_support import scenario
@@ -111,9 +118,9 @@ async def test_a_watch_goes_on_at_the_next_host_with_values_of_any_size() -> Non
         await events.aclose()
 
 
-@pytest.mark.parametrize("is_killed", [False, True])
+@pytest.mark.parametrize("end", ["stop", "kill", InvariantBroken, WrongDataFolder])
 @scenario
-async def test_a_watch_reports_a_break_only_if_its_host_did_not_end_it(is_killed: bool) -> None:
+async def test_a_watch_reports_a_break_only_if_its_host_did_not_end_it(end: Any) -> None:
     async with served() as first, served() as second:
         start = first.runtime.group.machine.revision + 1
         for host in (first, second):
@@ -123,9 +130,12 @@ async def test_a_watch_reports_a_break_only_if_its_host_did_not_end_it(is_killed
         client = AdminClient(f"{first.admin_address},{second.admin_address}", None, 60)
         events: Any = client.follow("/v1/watch", on_break=breaks.append, from_revision=start)
         await anext(events)
-        await (first.kill() if is_killed else first.stop())
+        if isinstance(end, str):
+            await getattr(first, end)()
+        else:
+            first.runtime.on_fatal(end("injected"))
         assert (await anext(events))[1]["value"] == 2
-        assert len(breaks) == is_killed
+        assert len(breaks) == (end != "stop")
         await events.aclose()
 
 

@@ -259,3 +259,12 @@ async def test_the_failure_of_a_host_does_not_reach_its_clients(failure) -> None
         assert (await message).value == 3 and await lock
         assert len(tokens) == 1 and not singleton.done()
         singleton.cancel()
+
+
+@scenario
+async def test_the_client_of_a_failed_lone_host_learns_the_cause() -> None:
+    async with connected() as (host, client):
+        host.runtime.on_fatal(quorate.StorageFailed("the disk is gone"))
+        await until(lambda: "no host can be reached" in client._parts.link.last_error)
+        with pytest.raises(quorate.Timeout, match="has failed: the disk is gone"):
+            await client.kv.get("k", timeout=0.1)
