@@ -254,7 +254,7 @@ class Client(ABC):
             retry: The attempts for each shard, as for `singleton`.
 
         Raises:
-            UsageError: An argument is invalid, or other processes use another `count`.
+            UsageError: An argument is invalid, or live processes use another `count`.
             Stopped: The host has stopped or left the cluster, or the client was closed.
             Exception: A function's error, if `retry` allows no further attempt. Other processes
                 take over all shards of this one.

@@ -49,6 +49,8 @@ HEALTHY_S: Final = 10.0
 """A function that has run this long without an error starts its attempts from the first again."""
 AGAIN_FIRST_S: Final = 0.05
 AGAIN_MAX_S: Final = 1.0
+OTHER_COUNT_TTLS: Final = 2
+"""Members with another count may be dead, so a newcomer waits this many TTLs for their leases."""
 OPTIONAL_PARAMETERS: Final = ("token", "stop")
 
 
@@ -128,6 +130,8 @@ class _Member:
         self._leaving = asyncio.Event()
         self._interrupted: asyncio.Future[None] = self._loop.create_future()
         self._error: BaseException | None = None
+        self._refused_since = 0, 0.0
+        """The term and the time of the first refusal of this member's count in that term."""
         self.tasks = [workers.spawn(self._serve())]
 
     # --- what `Workers` uses ----------------------------------------------------------------------
@@ -193,6 +197,8 @@ class _Member:
         except LeaseExpired as error:
             self._on_lost(str(error))
         except Exception as error:
+            if not isinstance(error, Stopped):  # nobody may be awaiting the call
+                self._group.failures.write("shards", f"{self._plan.what} has ended here", error)
             self._fail(error)
 
     async def _exchange(self, lease: Lease) -> tuple[int, bool]:
@@ -209,16 +215,13 @@ class _Member:
         released = sorted(self._ended)
         stays = not self._leaving.is_set()
         command = commands.shards_exchange(plan.name, plan.count, lease.id, owner, released, stays)
-        _, _, answer = await group.propose(command, 256 + 16 * len(released), None)
+        _, term, answer = await group.propose(command, 256 + 16 * len(released), None)
         if answer == results.NOT_HOLDER:  # see `downgrade`
             raise NotCommitted(
                 "it starts once all hosts are upgraded, and the upgrade is finalized"
             )
         if results.failure_code(answer) == OTHER_COUNT:
-            raise UsageError(
-                f"{plan.what}: its members use a count of {codec.loads(answer[2])}, not "
-                f"{plan.count}. To change the count, stop all members first, or use another name"
-            )
+            raise self._other_count(codec.loads(answer[2]), term)
         revision, quota, held = results.raise_for(answer, plan.what)
         self._ended.difference_update(released)
         if lease.lost:  # the process may have been paused since the answer
@@ -232,6 +235,17 @@ class _Member:
             shard.ending.set()
         self._group.error_log.succeeded(f"the membership in {plan.what}")
         return revision, len(held) < quota
+
+    def _other_count(self, theirs: int, term: int) -> Exception:
+        """Return an error that is retried until the other members have proved to be alive."""
+        plan, now = self._plan, self._group.clock.monotonic()
+        if self._refused_since[0] != term:  # a new leader starts all leases again
+            self._refused_since = term, now
+        is_final = now - self._refused_since[1] > OTHER_COUNT_TTLS * plan.ttl_s
+        return (UsageError if is_final else NotCommitted)(
+            f"{plan.what}: its members use a count of {theirs}, not {plan.count}. To change the "
+            "count, stop all members first"
+        )
 
     async def _wait_for_change(self, revision: int, is_short: bool) -> None:
         """Wait until a function has ended, or the cluster may have something for this member."""

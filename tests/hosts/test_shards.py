@@ -270,6 +270,41 @@ async def test_another_count_is_refused_until_the_members_have_left(cluster, a, 
     await larger.leave()
 
 
+def test_a_refused_count_is_logged_because_nobody_may_await_the_call(caplog):
+    @on_three
+    async def scenario(cluster, a, b, c):
+        fleet = Fleet(4)
+        fleet.join("a", a)
+        await pause(1)
+        with pytest.raises(quorate.UsageError):
+            await b.shards("fleet", 8, lambda shard: None)
+        await fleet.leave()
+
+    scenario()
+    assert "shards 'fleet' has ended here" in caplog.text
+
+
+@pytest.mark.parametrize("hosts", [1, 3, 5])
+def test_the_count_changes_after_a_restart_that_has_left_leases_behind(hosts):
+    async def scenario():
+        async with VirtualCluster.local(hosts) as cluster:
+            old, new = Fleet(6), Fleet(8)
+            for host in cluster.hosts.values():
+                old.join(host.id, host)
+            await pause(2)
+            for host_id in list(cluster.hosts):
+                await cluster.kill(host_id)
+            await asyncio.gather(*old.members.values(), return_exceptions=True)
+            await pause(60)
+            for host_id in list(old.members):
+                new.join(host_id, await cluster.restart(host_id))
+            await pause(20)
+            new.check()
+            await new.leave()
+
+    run(scenario())
+
+
 @on_three
 async def test_bad_arguments_are_refused_at_once(cluster, a, b, c):
     async def work(shard):
