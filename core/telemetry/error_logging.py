@@ -21,6 +21,9 @@ FORGET_AFTER_S: Final = 90.0
 """Work that has not failed for this long has succeeded or moved to another host."""
 FAILING_ITEMS_MAX: Final = 1000
 ERROR_CHARS_MAX: Final = 300
+CLIENT_ERRORS_MAX: Final = 3
+CLIENT_REPORT_S: Final = 2.0
+"""How often a client sends its lasting errors to its host, which keeps them three times as long."""
 
 
 @dataclass(slots=True)

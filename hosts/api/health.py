@@ -650,8 +650,10 @@ def _of_persistent_errors(host: str, report: Report) -> Iterator[DetectedProblem
     shown = report.get("lasting_errors", [])[:PERSISTENT_ERRORS_SHOWN]
     remedy = "It is retried automatically. Fix the cause that the error names."
     for one in shown:
-        what = f"{one['what']} has been failing on host {host} for {_span(one['for_s'])}"
-        yield DetectedProblem("lasting_error", [host], what, remedy, one["error"].rstrip("."))
+        client = one.get("client")
+        where, hosts = (f"in client {client}", []) if client else (f"on host {host}", [host])
+        what = f"{one['what']} has been failing {where} for {_span(one['for_s'])}"
+        yield DetectedProblem("lasting_error", hosts, what, remedy, one["error"].rstrip("."))
     if more := report.get("lasting_errors_count", 0) - len(shown):
         what = f"host {host} has {_count(more, 'more lasting error')}"
         yield DetectedProblem("lasting_error", [host], what, "The log of that host names each one.")

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
-from functools import partial
+from contextlib import suppress
 from typing import Any, Unpack, cast
 
 from quorate.core.calls.background_calls import call_context, resend
-from quorate.core.errors import UsageError
+from quorate.core.errors import QuorateError, UsageError
 from quorate.core.group.fenced_commands import is_fenced, is_repeatable
 from quorate.core.group.idempotency import IdempotentProposer, WriteKeywords
 from quorate.core.group.large_values import LargeValueTransfer
@@ -26,7 +26,12 @@ from quorate.core.machine.records import ElectionRecord
 from quorate.core.machine.watches import Space
 from quorate.core.system.clock import Clock, Scheduler, SystemClock
 from quorate.core.system.fence import current_fence, refuse_if_lost
-from quorate.core.telemetry.error_logging import FailureLog, PersistentErrors
+from quorate.core.telemetry.error_logging import (
+    CLIENT_ERRORS_MAX,
+    CLIENT_REPORT_S,
+    FailureLog,
+    PersistentErrors,
+)
 from quorate.hosts.client.connection import FENCED, ClusterLink, log
 from quorate.hosts.client.subscriptions import RemoteStream, wait_for
 
@@ -42,10 +47,24 @@ class RemoteTransport:
         self.own_loop = link.own_loop
         self.once = IdempotentProposer(self, self._forget)
         self.error_log = PersistentErrors(self.clock.monotonic, lambda: True)
-        self.error_log.report = partial(log.warning, "%s")
+        self.error_log.report = self._on_lasting_error
+        self._reporting: asyncio.Task[None] | None = None
         self.failures = FailureLog(self.scheduler)
         self.waiting_updates: dict[Any, Any] = {}
         self.large = LargeValueTransfer(self)
+
+    def _on_lasting_error(self, text: str) -> None:
+        log.warning("%s", text)
+        if not self.link.closed and (self._reporting is None or self._reporting.done()):
+            self._reporting = self.link.spawn(self._report_errors())
+
+    async def _report_errors(self) -> None:
+        """Keep the current host informed of this client's lasting errors, for its health."""
+        while errors := self.error_log.current()[:CLIENT_ERRORS_MAX]:
+            rows = [(one["what"], one["error"], one["for_s"]) for one in errors]
+            with suppress(QuorateError):
+                await self.link.read("group.lasting_errors", CLIENT_REPORT_S, rows)
+            await asyncio.sleep(CLIENT_REPORT_S)
 
     @property
     def leader(self) -> str | None:

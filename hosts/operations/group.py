@@ -15,6 +15,7 @@ CLIENT_CALLS = (
     ClientCall("group.identity", handler="group_identity:identity"),
     ClientCall("group.leader"),
     ClientCall("group.has_lost"),
+    ClientCall("group.lasting_errors", role="application"),
     ClientCall("group.propose", writes=True),
     ClientCall("group.forget", role="application"),
     ClientCall("group.time", handler="group:read_time"),

@@ -9,6 +9,7 @@ import pytest
 
 import quorate
 import quorate.sync
+from quorate.core.telemetry import error_logging
 from tests.hosts.client.cluster_support import PATIENT, connected, hosts, scenario, until
 from tests.hosts.test_shards import Fleet
 
@@ -96,3 +97,28 @@ async def test_the_late_write_of_a_paused_owner_is_refused():
         finally:
             owner.kill()
             await owner.wait()
+
+
+@scenario
+async def test_health_reports_a_function_that_keeps_failing_in_a_client(monkeypatch):
+    monkeypatch.setattr(error_logging, "PERSISTENT_S", 0.2)
+
+    async def work():
+        raise RuntimeError("a bad deployment")
+
+    async def health_when(is_ok):
+        while (health := await other.health()).ok != is_ok:  # noqa: ASYNC110 - nothing to wait on
+            await asyncio.sleep(0.1)
+        return str(health)
+
+    async with hosts(3) as cluster:
+        own, other, _ = cluster.hosts.values()
+        async with quorate.connect(own.admin_address, **PATIENT) as client:
+            await health_when(True)
+            running = asyncio.create_task(client.singleton("one", work))
+            await until(own.survey.clients.lasting_errors)
+            text = await health_when(False)
+            assert "singleton 'one' has been failing in client" in text
+            assert "RuntimeError: a bad deployment" in text
+            running.cancel()
+            await health_when(True)

@@ -8,6 +8,7 @@ Nothing here is stored or sent until somebody asks. Rows may gain fields, but ne
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from itertools import count, islice
@@ -15,6 +16,7 @@ from typing import Any, Final
 
 from quorate.core.errors import NotCommitted
 from quorate.core.system.tasks import answers_of
+from quorate.core.telemetry.error_logging import CLIENT_ERRORS_MAX, CLIENT_REPORT_S, ERROR_CHARS_MAX
 from quorate.hosts.node.runtime.runtime import Runtime
 from quorate.hosts.queues.consumers import Consumer, ConsumerRegistry
 
@@ -46,11 +48,29 @@ class ConnectedClient:
         self.observed = ConsumerRegistry(now)
         """What the host has seen itself, which may be newer than the client's announcement."""
         self._announced: Sequence[Consumer] = ()
-        self._announced_at = 0.0
+        self._announced_at = self._errors_at = 0.0
+        self._errors: list[Row] = []
 
     def announce(self, process: int, consumers: Sequence[Consumer]) -> None:
         self.observed.process = process
         self._announced, self._announced_at = consumers, self._now()
+
+    def report_errors(self, errors: Sequence[tuple[str, str, float]]) -> None:
+        """Record the (work, error, seconds) of what keeps failing in the client."""
+        self._errors_at, name = self._now(), self.name or self.address
+        self._errors = [
+            {
+                "client": name,
+                "what": what[:ERROR_CHARS_MAX],
+                "error": error[:ERROR_CHARS_MAX],
+                "for_s": for_s,
+            }
+            for what, error, for_s in errors[:CLIENT_ERRORS_MAX]
+            if what and math.isfinite(for_s)
+        ]
+
+    def lasting_errors(self) -> list[Row]:
+        return self._errors if self._now() - self._errors_at < 3 * CLIENT_REPORT_S else []
 
     def consumers(self) -> list[Consumer]:
         age_s = self._now() - self._announced_at
@@ -89,6 +109,10 @@ class ClientRegistry:
         client.left_at = self._now()
         if self._clients.pop(client.number, None) and client.consumers():
             self._departed.append(client)
+
+    def lasting_errors(self) -> list[Row]:
+        """Return what keeps failing in the clients of this host."""
+        return [row for client in self._clients.values() for row in client.lasting_errors()]
 
     async def clients(
         self, after: tuple[str, int], limit: int, timeout_s: float

@@ -120,7 +120,7 @@ class HealthCollector:
         status = self._status()
         if status["state"] in ended or self._runtime.driver is None:
             raise Stopped(f"host {status['host']!r} is {status['state']}")
-        report = report_of(self._runtime, status)
+        report = report_of(self._runtime, status, self.clients.lasting_errors())
         report["admin_certificates"] = self.admin_certificates()
         report["token_problems"] = dict(self.token_problems)
         return report | self._details.take() if details else report

@@ -30,11 +30,15 @@ PERSISTENT_ERRORS_MAX: Final = 20
 EVICTION_SHOWN_S: Final = 600.0
 
 
-def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
+def report_of(
+    runtime: Runtime, status: dict[str, Any], client_errors: list[dict[str, Any]]
+) -> dict[str, Any]:
     """Return `Host.status()` together with the other fields that the health check needs."""
     stores = runtime.stores
     peers = runtime.replication.lag() if status["in_service"] else {}
-    error_log = sorted(runtime.group.error_log.current(), key=lambda one: -one["for_s"])
+    error_log = sorted(
+        runtime.group.error_log.current() + client_errors, key=lambda one: -one["for_s"]
+    )
     links = runtime.mesh.reachability()
     refusing = [peer for peer in links if runtime.mesh.refusal(peer) == Code.CLUSTER]
     return {

@@ -168,6 +168,11 @@ async def has_lost(call: Call, peer: str) -> bool:
     return serves and not runtime.stall_monitor.has_heard(peer, LOST_S)
 
 
+async def lasting_errors(call: Call, errors: list[tuple[str, str, float]]) -> None:
+    """Record the (work, error, seconds) of the client's background work that keeps failing."""
+    call.client.report_errors(errors)
+
+
 async def health(call: Call) -> Any:
     return await call.host.survey.health(call.left_s)
 
