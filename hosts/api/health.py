@@ -443,9 +443,7 @@ def _of_the_group(found: Findings) -> Iterator[DetectedProblem]:
         )
         action = "Free disk space on" if set(missing) <= set(full) else "Bring back"
         remedy = f"{action} {some}{_names(missing)}."
-        is_explained = any(map(found.rejection_of, missing)) or any(
-            map(found.foreign_refusal, missing)
-        )
+        is_explained = any(found.rejection_of(one) or found.foreign_refusal(one) for one in missing)
         if len(present) < needed and not is_explained:
             remedy += (
                 " If the others are running, this side is cut off by a network partition: ask "

@@ -230,7 +230,8 @@ class Connection:
         return replies
 
     def _on_hosts(self, route: list[Any], announced: list[str]) -> None:
-        info, self.has_peers = self._ws.get_extra_info, bool(announced)
+        self.has_peers = bool(announced)
+        info = self._ws.get_extra_info
         if not route or route != frames.route_of(info("sockname"), info("peername")):
             return  # behind a proxy or a tunnel, the same addresses may belong to other machines
         self.peers = usable_peers(announced, tls=self.address.tls, local=_is_local(route[2]))
