@@ -654,7 +654,8 @@ def _of_persistent_errors(host: str, report: Report) -> Iterator[DetectedProblem
         yield DetectedProblem("lasting_error", hosts, what, remedy, one["error"].rstrip("."))
     if more := report.get("lasting_errors_count", 0) - len(shown):
         what = f"host {host} has {_count(more, 'more lasting error')}"
-        yield DetectedProblem("lasting_error", [host], what, "The log of that host names each one.")
+        remedy = "Each is in the log of that host, or of one of its clients."
+        yield DetectedProblem("lasting_error", [host], what, remedy)
 
 
 def _of_stalled_work(stalled: dict[str, Any]) -> Iterator[DetectedProblem]:

@@ -64,7 +64,7 @@ async def test_a_peer_is_dialled_at_its_announced_address_and_never_up_at_the_ol
     a = make("a", on_peer_about=lambda peer, about: a.add_peer(peer, str(about["address"])))
     await b.start()
     proxy = await Proxy(b.address or "").start()
-    b._about = lambda: {"address": proxy.address}
+    b._about = lambda peer: {"address": proxy.address}
     try:
         await a.start()
         b.add_peer("a", a.address or "")
