@@ -14,7 +14,7 @@ from itertools import islice
 from typing import Any, Final
 
 from quorate.core.machine.argument_checks import SHARD_SEPARATOR, SHARDS_PREFIX
-from quorate.core.machine.lease_attachments import ELECTION, Attachments
+from quorate.core.machine.lease_attachments import ELECTION, REVOKED, Attachments
 from quorate.core.machine.locks import LockTable
 from quorate.core.machine.results import LEASE_EXPIRED, Result, failed, is_failed
 from quorate.core.machine.store import ELECTIONS, prefix_stop
@@ -41,7 +41,7 @@ class ShardTable:
         """Return `[revision, quota, [[shard, token, owner] of each shard that the lease holds]]`.
 
         The command may be repeated, or arrive late. Shards beyond the quota stay with the member
-        until it releases them.
+        until it releases them. `OTHER_COUNT` has `[count, lease, ttl_ms]` of a member in the way.
         """
         _, _, name, count, lease, owner, released, stays = command
         elections, group, value = self._elections, members_key(name), codec.dumps(count)
@@ -51,7 +51,10 @@ class ShardTable:
         # Also the shards of a member that is leaving, whose functions may still run.
         for _, line in elections.scan(start, prefix_stop(start), 1):
             if line.holder.value != value:
-                return failed(OTHER_COUNT, line.holder.value)
+                other, find = line.holder.lease, self._attachments.lease
+                record = find(other) or find(REVOKED + other)  # claims outlast a revocation
+                ttl_ms = 0 if record is None else record.ttl_ms
+                return failed(OTHER_COUNT, [line.holder.value, other, ttl_ms])
         line = elections.get(group)
         members = [] if line is None else list(line.claimants())
         rank = next((at for at, member in enumerate(members) if member.lease == lease), None)

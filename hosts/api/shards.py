@@ -50,7 +50,7 @@ HEALTHY_S: Final = 10.0
 AGAIN_FIRST_S: Final = 0.05
 AGAIN_MAX_S: Final = 1.0
 OTHER_COUNT_TTLS: Final = 2
-"""Members with another count may be dead, so a newcomer waits this many TTLs for their leases."""
+"""A member with another count is alive if its lease lasts this many TTLs under one leader."""
 OPTIONAL_PARAMETERS: Final = ("token", "stop")
 
 
@@ -130,8 +130,9 @@ class _Member:
         self._leaving = asyncio.Event()
         self._interrupted: asyncio.Future[None] = self._loop.create_future()
         self._error: BaseException | None = None
-        self._refused_since = 0, 0.0
-        """The term and the time of the first refusal of this member's count in that term."""
+        self._refused_by = 0, 0
+        """The lease of the member with another count, and the term, at `_refused_since`."""
+        self._refused_since = 0.0
         self.tasks = [workers.spawn(self._serve())]
 
     # --- what `Workers` uses ----------------------------------------------------------------------
@@ -221,7 +222,7 @@ class _Member:
                 "it starts once all hosts are upgraded, and the upgrade is finalized"
             )
         if results.failure_code(answer) == OTHER_COUNT:
-            raise self._other_count(codec.loads(answer[2]), term)
+            raise self._other_count(term, *answer[2])
         revision, quota, held = results.raise_for(answer, plan.what)
         self._ended.difference_update(released)
         if lease.lost:  # the process may have been paused since the answer
@@ -236,15 +237,15 @@ class _Member:
         self._group.error_log.succeeded(f"the membership in {plan.what}")
         return revision, len(held) < quota
 
-    def _other_count(self, theirs: int, term: int) -> Exception:
-        """Return an error that is retried until the other members have proved to be alive."""
+    def _other_count(self, term: int, count: bytes, lease: int, ttl_ms: int) -> Exception:
+        """Return an error that is retried until the other member has proved to be alive."""
         plan, now = self._plan, self._group.clock.monotonic()
-        if self._refused_since[0] != term:  # a new leader starts all leases again
-            self._refused_since = term, now
-        is_final = now - self._refused_since[1] > OTHER_COUNT_TTLS * plan.ttl_s
+        if self._refused_by != (lease, term):  # a new leader starts all leases again
+            self._refused_by, self._refused_since = (lease, term), now
+        is_final = now - self._refused_since > OTHER_COUNT_TTLS * ttl_ms / 1000
         return (UsageError if is_final else NotCommitted)(
-            f"{plan.what}: its members use a count of {theirs}, not {plan.count}. To change the "
-            "count, stop all members first"
+            f"{plan.what}: its members use a count of {codec.loads(count)}, not {plan.count}. "
+            "To change the count, stop all members first"
         )
 
     async def _wait_for_change(self, revision: int, is_short: bool) -> None:

@@ -62,7 +62,7 @@ class RemoteTransport:
         """Keep the current host informed of this client's lasting errors, for its health."""
         while errors := self.error_log.current()[:CLIENT_ERRORS_MAX]:
             rows = [(one["what"], one["error"], one["for_s"]) for one in errors]
-            with suppress(QuorateError):
+            with suppress(QuorateError):  # the error is in the log, and the next round repeats it
                 await self.link.read("group.lasting_errors", CLIENT_REPORT_S, rows)
             await asyncio.sleep(CLIENT_REPORT_S)
 

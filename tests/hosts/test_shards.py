@@ -24,9 +24,10 @@ class Fleet:
         self.count = count
         self.owners, self.tokens, self.members, self.starts = {}, Counter(), {}, 0
 
-    def join(self, member, host):
+    def join(self, member, host, ttl=None):
         work = partial(self._work, member)
-        self.members[member] = asyncio.ensure_future(host.shards("fleet", self.count, work))
+        serving = host.shards("fleet", self.count, work, ttl=ttl)
+        self.members[member] = asyncio.ensure_future(serving)
 
     async def leave(self, *members):
         for member in members or list(self.members):
@@ -299,6 +300,31 @@ def test_the_count_changes_after_a_restart_that_has_left_leases_behind(hosts):
             for host_id in list(old.members):
                 new.join(host_id, await cluster.restart(host_id))
             await pause(20)
+            new.check()
+            await new.leave()
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("is_revoked", [False, True])
+def test_a_new_count_waits_for_dead_members_with_longer_leases(is_revoked):
+    async def scenario():
+        async with VirtualCluster.local(5) as cluster:
+            old, new = Fleet(6), Fleet(8)
+            old.join("d", cluster.hosts["d"], ttl=10)
+            await pause(1)
+            old.join("e", cluster.hosts["e"], ttl=60)
+            await pause(2)
+            for host_id in "de":
+                await cluster.kill(host_id)
+            await asyncio.gather(*old.members.values(), return_exceptions=True)
+            a = cluster.hosts["a"]
+            if is_revoked:  # the claims then outlast their leases
+                [group] = (await a.request("shards.list"))["groups"]
+                for member in group["members"]:
+                    await a.request("leases.revoke", lease=member["lease"])
+            new.join("a", a, ttl=2)
+            await pause(70)
             new.check()
             await new.leave()
 
