@@ -10,6 +10,7 @@ import pytest
 
 import quorate
 from quorate import Cluster, Host
+from tests import fair_time
 from tests.released import contents
 from tests.released.support import ARCHIVES, unpack
 from tests.scenarios import FAST, run_real
@@ -17,8 +18,9 @@ from tests.scenarios import FAST, run_real
 
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name)
 def test_a_released_hosts_folder_goes_on_alone_and_its_backup_shows_the_same(
-    archive: Path, tmp_path: Path
+    archive: Path, tmp_path: Path, monkeypatch
 ) -> None:
+    fair_time.install_wall_clock(monkeypatch)
     unpack(archive, tmp_path)
     shown = json.loads((tmp_path / "shown.json").read_text(encoding="utf-8"))["a"]
     assert quorate.recover(tmp_path / "a").lost == ("b", "c")
