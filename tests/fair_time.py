@@ -21,6 +21,8 @@ LOOK_AFTER_S = 0.0002
 """The kernel is queried only after a delay longer than this."""
 TICK_S = 1e-7
 """Readings strictly increase, as on the system clock, because hosts order events by them."""
+SUSPENDED_S = 86_400.0
+"""The hosts' clock counts a suspend, and the loop's does not. Code that mixes them must fail."""
 
 
 class FairTime:
@@ -49,7 +51,7 @@ def install() -> FairTime:
     """Make asyncio's standard loops and the hosts of this process use this clock."""
     fair = FairTime()
     asyncio.BaseEventLoop.time = lambda self: fair.now()  # type: ignore[method-assign]
-    SystemClock.monotonic = lambda self: fair.now()  # type: ignore[method-assign]
+    SystemClock.monotonic = lambda self: fair.now() + SUSPENDED_S  # type: ignore[method-assign]
     return fair
 
 

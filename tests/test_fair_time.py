@@ -41,4 +41,4 @@ def test_loops_and_hosts_of_this_process_go_by_it() -> None:
         return loop.time(), SystemClock().monotonic(), loop.time()
 
     before, clock, after = asyncio.run(both())
-    assert before < clock < after
+    assert before < clock - fair_time.SUSPENDED_S < after

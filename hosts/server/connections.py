@@ -46,7 +46,7 @@ class ClientConnections:
 
     def __init__(self, connections_max: int, now_s: Callable[[], float]) -> None:
         self.connections_max = connections_max
-        self._now_s = now_s
+        self.now_s = now_s
         self._silent: Line = {}
         self._strangers: Line = {}
         """Idle connections whose last request was not authenticated."""
@@ -93,7 +93,7 @@ class ClientConnections:
 
     def _least_missed(self) -> ClientConnection | None:
         silent = next(iter(self._silent), None)
-        if silent is not None and self._now_s() - silent.came_at_s >= SILENT_S:
+        if silent is not None and self.now_s() - silent.came_at_s >= SILENT_S:
             return silent
         if self._strangers:
             return next(iter(self._strangers))

@@ -169,8 +169,9 @@ class Listener:
                 continue
             sock.setblocking(False)
             keep_from_children(sock)
-            visit = HttpConnection(self.make(), self.client_connections, self._loop.time())
-            self.client_connections.enter(visit)
+            connections = self.client_connections
+            visit = HttpConnection(self.make(), connections, connections.now_s())
+            connections.enter(visit)
             task = start_task(self._loop, self._open(sock, address, visit))
             self._opening.add(task)
             task.add_done_callback(self._opening.discard)

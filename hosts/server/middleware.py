@@ -12,7 +12,6 @@ import asyncio
 import logging
 from collections.abc import Mapping
 from functools import lru_cache, partial
-from time import monotonic
 from typing import Any, cast
 from urllib.parse import unquote
 
@@ -144,7 +143,8 @@ class Middleware:
     ) -> web.StreamResponse:
         """Run a handler until its deadline. All requests share one timer."""
         request.handler_task = task = cast("asyncio.Task[Any]", asyncio.current_task())
-        waiting = self._deadlines.add(monotonic() + request.timeout_s + GRACE_S, request)
+        deadline = self._deadlines.clock.monotonic() + request.timeout_s + GRACE_S
+        waiting = self._deadlines.add(deadline, request)
         try:
             if request.method in SAFE:
                 return await self._responses.admit(partial(handle, request), request.timeout_s)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import time
 from typing import Any
 
 import aiohttp
@@ -154,6 +155,21 @@ async def test_a_host_that_never_answers_does_not_hold_its_caller(
     async with http.get(f"{url}/v1/kv/k?timeout=0.05") as answer:
         assert answer.status == 504
         assert (await answer.json())["outcome"] == "not_applied"
+
+
+async def test_a_slow_request_keeps_its_timeout_after_the_machine_was_suspended(
+    host: Host, http: aiohttp.ClientSession, url: str, /
+) -> None:
+    put = host.kv.put
+
+    async def slow_put(*args, **options):
+        await asyncio.sleep(0.2)
+        return await put(*args, **options)
+
+    spy(host.kv, "put", side_effect=slow_put)
+    assert host.runtime.clock.monotonic() > time.monotonic() + 3600  # see `fair_time`
+    async with http.put(f"{url}/v1/kv/k?timeout=30", json=1) as answer:
+        assert answer.status == 200
 
 
 async def test_an_unexpected_error_tells_no_secrets_and_does_not_claim_to_know(
