@@ -27,7 +27,8 @@ class Compiled(NamedTuple):
     """As in `Call`, where the model can tell."""
 
     def calls(self) -> list[Call]:
-        needs, gives = self.needs or repeat(None), self.gives or repeat(None)
+        needs = self.needs or repeat(None)
+        gives = self.gives or repeat(None)
         rows = zip(self.operations, self.codes, self.reads, needs, gives, strict=False)
         return [
             Call(op.invoked, op.ended, code, pure, needed, given)

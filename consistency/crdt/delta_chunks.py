@@ -199,7 +199,8 @@ def _like(crdt: Crdt, context: CausalContext) -> Crdt:
     """Return an empty CRDT of the same kind. A map delta keeps its `touched` keys."""
     made = type(crdt)(context)
     if isinstance(crdt, OrMap) and isinstance(made, OrMap):
-        made.touched, made.fresh = crdt.touched, crdt.fresh
+        made.touched = crdt.touched
+        made.fresh = crdt.fresh
     return made
 
 

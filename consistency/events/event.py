@@ -132,8 +132,15 @@ def to_row(event: Event) -> list[Any]:
     if type(event) is _Traced:  # after the last pair
         seen.append(event.traceparent)
     return [
-        *(FORMAT, event.stamp, event.host, event.actor, event.value),
-        *(event.correlation_id, event.by, event.event_id, seen),
+        FORMAT,
+        event.stamp,
+        event.host,
+        event.actor,
+        event.value,
+        event.correlation_id,
+        event.by,
+        event.event_id,
+        seen,
     ]
 
 

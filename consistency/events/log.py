@@ -223,7 +223,13 @@ class EventLog:
         if level not in ("strong", "session", "eventual"):
             raise UsageError(f"consistency is strong, session or eventual, not {level!r}")
         made = Event(
-            *(self.name, STRONG, 0, 0, self._storage.host, self._storage.actor, event),
+            self.name,
+            STRONG,
+            0,
+            0,
+            self._storage.host,
+            self._storage.actor,
+            event,
             named.check_text("correlation_id", correlation_id) or tracing.checked_id() or None,
             named.check_text("by", by),
             named.check_text("event_id", event_id),

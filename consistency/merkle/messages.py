@@ -130,11 +130,6 @@ def plain_of(source: Message, name: str) -> Any | None:
     return codec.loads(bytes_of(source, name), depth_max=STATE_DEPTH)
 
 
-def long_of(answer: Message) -> list[str]:
-    """Return the keys whose states must be requested in parts."""
-    return strings_of(answer, "long") if "long" in answer else []
-
-
 def bytes_of(source: Message, name: str) -> bytes:
     return _field(source, name, bytes, "bytes")
 

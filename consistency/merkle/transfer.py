@@ -74,7 +74,7 @@ class ListStep:
         after = messages.key_of(answer, "after")
         want = messages.digests_of(answer, "want")
         wanted = [self._keys[digest] for digest in want if digest in self._keys]
-        long = messages.long_of(answer)
+        long = messages.strings_of(answer, "long")
         if len(wanted) != len(want) or (not upto and after is None and not (entries or long)):
             raise Malformed("an exchange response requests unlisted keys or makes no progress")
         steps: list[Step] = []
@@ -122,7 +122,7 @@ class PullStep:
         entries = messages.entries_of(answer, self._store)
         next_one = messages.number_of(answer, "next", BUCKETS)
         after = messages.key_of(answer, "after")
-        long = messages.long_of(answer)
+        long = messages.strings_of(answer, "long")
         if next_one < self._first or (next_one < BUCKETS and not (entries or long)):
             raise Malformed("an exchange response makes no progress")
         steps: list[Step] = [FetchStep(self._store, key, []) for key in long]

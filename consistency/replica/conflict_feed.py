@@ -99,7 +99,7 @@ def _body(conflict: Conflict) -> bytes:
             conflict.key,
             conflict.resolver,
             conflict.at_ms,
-            None if conflict.winner is None else _row(conflict.winner),
+            conflict.winner and _row(conflict.winner),
             list(map(_row, conflict.losers[:LOSERS_MAX])),
             conflict.reason,
         ]
@@ -124,6 +124,6 @@ def conflict_of(store: str, parts: list[Any]) -> Conflict:
         resolver,
         at_ms,
         None if winner is None else entry_of(winner),
-        [entry_of(row) for row in losers],
+        list(map(entry_of, losers)),
         reason,
     )

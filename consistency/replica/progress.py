@@ -109,9 +109,7 @@ class ReplicationProgress:
 
         Any host that has such updates reports them in place of the lost data folder.
         """
-        alive = set(own)
-        for report in self.reports.values():
-            alive.update(report.heads)
+        alive = set(own).union(*(report.heads for report in self.reports.values()))
         return {actor: seq for actor, seq in self.applied.items() if actor not in alive}
 
     def buried(self, own: Iterable[int], others: Iterable[str], epoch: int) -> Vector:

@@ -244,13 +244,6 @@ class StoreReplica(ReplicaComponents):
         """
         self.writer.admit(updates, size_bytes)
 
-    def mark_volatile(self, done: Callable[[], None]) -> None:
-        """Record that a crash will require a new actor, and call `done()` once that is on disk.
-
-        This must precede the first update that is acknowledged from memory.
-        """
-        self.identity.mark_volatile(done)
-
     def holders(self, store: str, key: str, seq: int) -> list[str]:
         """List the hosts known to have the local update `seq` on disk, starting with this one."""
         hosts = [self.host_id] if self.durable >= seq else []
@@ -328,11 +321,10 @@ class StoreReplica(ReplicaComponents):
         The result is empty until every peer has reported under the current ring.
         """
         ring = self.ring
-        others = self.key_owners.others()
         if ring is None or ring.is_moving:
             return {}
         # Former actors of this host count too: after a rollback, others have more of them.
-        return self.progress.buried([self.identity.actor], others, ring.epoch)
+        return self.progress.buried([self.identity.actor], self.others(), ring.epoch)
 
     def unpushed(self, host: str) -> int:
         """Return the size in bytes of the local updates that `host` has not acknowledged."""
@@ -364,8 +356,11 @@ class StoreReplica(ReplicaComponents):
     def bucket(self, store: str, bucket: int) -> BucketRows:
         return self.key_states.store(store).bucket(bucket)
 
+    def _load(self, store: str, key: str) -> KeyState | None:
+        return self.key_states.store(store).load(key)
+
     def export(self, store: str, key: str) -> Any | None:
-        state = self.key_states.store(store).load(key)
+        state = self._load(store, key)
         return None if state is None else state.wire()
 
     def export_or_cut(self, store: str, key: str) -> Any | None:
@@ -376,19 +371,19 @@ class StoreReplica(ReplicaComponents):
         return wire
 
     def is_long(self, store: str, key: str, bytes_max: int) -> bool:
-        state = self.key_states.store(store).load(key)
+        state = self._load(store, key)
         return state is not None and large_updates.is_long(state, bytes_max)
 
     def known(self, store: str, key: str) -> Any | None:
         self.exchange.join_parts_of(store, key)
-        state = self.key_states.store(store).load(key)
+        state = self._load(store, key)
         return None if state is None else large_updates.seen_of(state)
 
     def part(
         self, store: str, key: str, bytes_max: int, after: Place, seen: Any | None
     ) -> tuple[Any, Place | None] | None:
         """A part of a long state, see `merkle.ports.Replica`. Raises `Malformed`."""
-        state = self.key_states.store(store).load(key)
+        state = self._load(store, key)
         return None if state is None else large_updates.part_of(state, bytes_max, after, seen)
 
     def absorb(self, entries: list[list[Any]], done: Callable[[AbsorbResult], None]) -> None:

@@ -36,9 +36,9 @@ def has_definitions(machine: Machine) -> bool:
     return bool(machine.kv_range(prefix=KEY_PREFIX, ns=NAMESPACE, limit=1))
 
 
-def stored_value(group: Group, key: str) -> Any:
+def stored_value(machine: Machine, key: str) -> Any:
     """Return the value of one of quorate's own keys on this host, or None."""
-    row = group.machine.kv_get(key, NAMESPACE)
+    row = machine.kv_get(key, NAMESPACE)
     return None if row is None else record_of(row).value
 
 
@@ -128,7 +128,7 @@ class Catalog:
 
     def peek(self, name: str) -> StoreDef | None:
         """Return the definition in this host's copy of the group's state, if any."""
-        return _definition(name, stored_value(self._group, KEY_PREFIX + name))
+        return _definition(name, stored_value(self._group.machine, KEY_PREFIX + name))
 
     def find(self, name: str) -> StoreDef | None:
         """Return the agreed definition, even if this host has not taken it yet."""
@@ -149,14 +149,14 @@ class Catalog:
         for row in self._group.machine.kv_rows(KEY_PREFIX, NAMESPACE):
             name = row.key.removeprefix(KEY_PREFIX)
             if name not in self.agreed and (definition := _definition(name, record_of(row).value)):
-                self.take(definition._replace(merge=merges(name)))
-                fresh.append(self.agreed[name])
+                fresh.append(self.take(definition._replace(merge=merges(name))))
         return fresh
 
-    def take(self, definition: StoreDef) -> None:
+    def take(self, definition: StoreDef) -> StoreDef:
         """Adopt a definition from the group. Raises `ConfigError` on a mismatch."""
         self._define(definition)
         self.agreed[definition.name] = definition
+        return definition
 
     def compare(self, wanted: StoreDef, agreed: StoreDef) -> None:
         """Raise `ConfigError` if `wanted` differs from the agreed definition."""

@@ -5,10 +5,10 @@ A reader holds only a position, from which it can resume. Reading does not remov
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from quorate.consistency.replica.definitions import Conflict
-from quorate.consistency.replica.states import RegisterEntry
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.core.errors import Stopped
 from quorate.core.group.signals import NEVER
@@ -61,28 +61,20 @@ class Conflicts:
             if not await plane.conflict_notifier.wait(NEVER):
                 raise Stopped("the host is stopped or stopping")
         self.position, conflict = self._page.pop(0)
-        name = plane.catalog.public_name(conflict.store)
-        return shown(self.position, conflict._replace(store=name))
+        return ConflictEntry(
+            self.position,
+            plane.catalog.public_name(conflict.store),
+            conflict.key,
+            conflict.resolver,
+            conflict.at_ms,
+            conflict.winner and decoded_or_raw(conflict.winner.value),
+            [decoded_or_raw(loser.value) for loser in conflict.losers],
+            conflict.reason,
+        )
 
 
-def shown(position: bytes, conflict: Conflict) -> ConflictEntry:
-    return ConflictEntry(
-        position,
-        conflict.store,
-        conflict.key,
-        conflict.resolver,
-        conflict.at_ms,
-        None if conflict.winner is None else _value(conflict.winner),
-        [_value(loser) for loser in conflict.losers],
-        conflict.reason,
-    )
-
-
-def _value(entry: RegisterEntry) -> Any:
-    """Decode an entry: None for a tombstone, or the raw bytes for the state of a CRDT."""
-    if entry.value is None:
-        return None
-    try:
-        return codec.decode_value(entry.value)
-    except codec.Malformed:
-        return entry.value
+def decoded_or_raw(value: bytes | None) -> Any:
+    """Decode a stored value for a report. A value that cannot be decoded is shown as bytes."""
+    with suppress(codec.Malformed):
+        return None if value is None else codec.decode_value(value)
+    return value

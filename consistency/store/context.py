@@ -122,7 +122,7 @@ class StoreContext(ReplicaHooks):
             context.cluster,
             context.secret,
             kv,
-            peek=partial(stored_value, group, KEY_NAME),
+            peek=lambda: stored_value(group.machine, KEY_NAME),
             fresh_bytes=context.fresh_bytes,
             now=self.now,
             stable=self.stable,
@@ -192,7 +192,7 @@ class StoreContext(ReplicaHooks):
     def stable(self) -> Mapping[int, int]:
         """Return the vector of updates that every owner has on disk."""
         replica = self.replica
-        ring = self.replica.ring
+        ring = replica.ring
         if ring is None or ring.is_moving:
             return {}
         hosts = {*ring.hosts, *replica.others()}
@@ -260,10 +260,6 @@ class StoreContext(ReplicaHooks):
         """Fail all waiting calls and cancel the background tasks. Idempotent."""
         self.end(Stopped("the host is stopping"))
         await cancel_and_wait(self._tasks)
-
-    def stop_accepting(self) -> None:
-        """Reject new calls, but let waiting calls continue."""
-        self.is_stopped = True
 
     def end(self, error: QuorateError) -> None:
         """Reject new calls and wake all waiting calls."""
@@ -469,7 +465,7 @@ class StoreContext(ReplicaHooks):
         """
         if self.volatile is None:
             done = self.volatile = self.future()
-            self.replica.mark_volatile(partial(resolve, done))
+            self.replica.identity.mark_volatile(partial(resolve, done))
         if self.volatile.done():
             return
         await asyncio.wait((self.volatile,), timeout=self.left(until))

@@ -5,15 +5,13 @@ A subclass must provide `operate` and `read_crdt`.
 
 from __future__ import annotations
 
-from typing import Any
-
 from quorate.consistency.store import crdt_handles
 
 
 class TypedKeys:
     """Creates CRDT handles. A handle has no state, and creating one reads and writes nothing."""
 
-    def g_counter(self, key: str) -> crdt_handles.GCounter:
+    def g_counter(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.GCounter:
         """Access a key as a grow-only counter.
 
         Args:
@@ -22,9 +20,9 @@ class TypedKeys:
         Returns:
             A handle for the counter.
         """
-        return crdt_handles.GCounter(self._store(), key)
+        return crdt_handles.GCounter(self, key)
 
-    def pn_counter(self, key: str) -> crdt_handles.PnCounter:
+    def pn_counter(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.PnCounter:
         """Access a key as a counter that can be incremented and decremented.
 
         Args:
@@ -33,9 +31,9 @@ class TypedKeys:
         Returns:
             A handle for the counter.
         """
-        return crdt_handles.PnCounter(self._store(), key)
+        return crdt_handles.PnCounter(self, key)
 
-    def g_set(self, key: str) -> crdt_handles.GSet:
+    def g_set(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.GSet:
         """Access a key as a grow-only set.
 
         Args:
@@ -44,9 +42,9 @@ class TypedKeys:
         Returns:
             A handle for the set.
         """
-        return crdt_handles.GSet(self._store(), key)
+        return crdt_handles.GSet(self, key)
 
-    def two_phase_set(self, key: str) -> crdt_handles.TwoPhaseSet:
+    def two_phase_set(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.TwoPhaseSet:
         """Access a key as a set in which removal is permanent.
 
         Args:
@@ -55,9 +53,9 @@ class TypedKeys:
         Returns:
             A handle for the set.
         """
-        return crdt_handles.TwoPhaseSet(self._store(), key)
+        return crdt_handles.TwoPhaseSet(self, key)
 
-    def or_set(self, key: str) -> crdt_handles.OrSet:
+    def or_set(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.OrSet:
         """Access a key as an observed-remove set, in which an addition wins over a concurrent
         removal.
 
@@ -67,9 +65,9 @@ class TypedKeys:
         Returns:
             A handle for the set.
         """
-        return crdt_handles.OrSet(self._store(), key)
+        return crdt_handles.OrSet(self, key)
 
-    def lww_register(self, key: str) -> crdt_handles.LwwRegister:
+    def lww_register(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.LwwRegister:
         """Access a key as a last-write-wins register.
 
         Args:
@@ -78,9 +76,9 @@ class TypedKeys:
         Returns:
             A handle for the register.
         """
-        return crdt_handles.LwwRegister(self._store(), key)
+        return crdt_handles.LwwRegister(self, key)
 
-    def mv_register(self, key: str) -> crdt_handles.MvRegister:
+    def mv_register(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.MvRegister:
         """Access a key as a multi-value register, which keeps all concurrent writes.
 
         Args:
@@ -89,9 +87,9 @@ class TypedKeys:
         Returns:
             A handle for the register.
         """
-        return crdt_handles.MvRegister(self._store(), key)
+        return crdt_handles.MvRegister(self, key)
 
-    def flag(self, key: str) -> crdt_handles.Flag:
+    def flag(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.Flag:
         """Access a key as a boolean flag, for which enabling wins over concurrent disabling.
 
         Args:
@@ -100,9 +98,9 @@ class TypedKeys:
         Returns:
             A handle for the flag.
         """
-        return crdt_handles.Flag(self._store(), key)
+        return crdt_handles.Flag(self, key)
 
-    def or_map(self, key: str) -> crdt_handles.OrMap:
+    def or_map(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.OrMap:
         """Access a key as a map whose fields are CRDTs.
 
         Args:
@@ -111,9 +109,9 @@ class TypedKeys:
         Returns:
             A handle for the map.
         """
-        return crdt_handles.OrMap(self._store(), key)
+        return crdt_handles.OrMap(self, key)
 
-    def sequence(self, key: str) -> crdt_handles.Sequence:
+    def sequence(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.Sequence:
         """Access a key as a list that hosts can edit concurrently.
 
         Args:
@@ -122,7 +120,4 @@ class TypedKeys:
         Returns:
             A handle for the sequence.
         """
-        return crdt_handles.Sequence(self._store(), key)
-
-    def _store(self) -> Any:
-        return self
+        return crdt_handles.Sequence(self, key)

@@ -25,7 +25,7 @@ class Departure(NamedTuple):
 
 def departures(group: Group) -> dict[str, Departure]:
     """Return the record by host. Leaders of earlier releases record no departures."""
-    stored: dict[str, list[Any]] = stored_value(group, KEY) or {}
+    stored: dict[str, list[Any]] = stored_value(group.machine, KEY) or {}
     return {host: Departure(*fields[:2]) for host, fields in stored.items()}
 
 

@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 
 from quorate.consistency.store.adoption import is_weak, wait_for_owners
-from quorate.consistency.store.keyspace import Keyspace
+from quorate.consistency.store.keyspace import NO_PAST, Keyspace
 from quorate.consistency.store.rpc import KEYS, StoreRpc
 from quorate.consistency.store.tokens import Past
 from quorate.core.calls.pagination import ALL_ROWS, check_limit
@@ -54,7 +54,7 @@ class Listing:
     ) -> tuple[list[str], str | None]:
         """Merge one page of every host that is needed. Returns the keys and where to continue."""
         core = self._core
-        plane = self._core.plane
+        plane = core.plane
         await self.ready(prefix)
         is_alone = core.whole or (is_strong and not plane.has_weak_writes(core.name))
         pages = [] if is_alone else await self._of_peers(prefix, after, limit, until, is_strong)
@@ -84,7 +84,7 @@ class Listing:
     ) -> list[list[str]]:
         """Return the first keys of each reachable peer. A strong listing needs every key's."""
         core = self._core
-        plane = self._core.plane
+        plane = core.plane
 
         async def ask(peer: str) -> tuple[str, list[str]]:
             keys = list[str]()
@@ -113,7 +113,7 @@ class Listing:
         What a host has of a key that it does not own can be older than the owners' state, or newer.
         """
         core = self._core
-        plane = self._core.plane
+        plane = core.plane
         if core.is_home(key):
             return exists_here
         past = core.after_own_update(key, Past({}, plane.strong.applied_index))
@@ -135,10 +135,10 @@ class Listing:
             Unavailable: The host did not answer, or no longer owns the partition.
         """
         core = self._core
-        left = self._core.plane.left
+        left = core.plane.left
         page = await self._forward.ask(owner, KEYS, [core.name, prefix, after, limit], left(until))
         # A host that no longer owns the partition lists nothing, but it rejects a read.
-        await self._forward.read(core, owner, key, "local", Past({}), left(until))
+        await self._forward.read(core, owner, key, "local", NO_PAST, left(until))
         return page
 
     def for_peer(self, prefix: str, after: str, limit: int) -> list[str]:
@@ -148,7 +148,7 @@ class Listing:
             return self.here(prefix, after, limit)
 
         def answers_for(key: str) -> bool:
-            is_owner = self._core.plane.replica.owns(core.name, key) or core.is_home(key)
+            is_owner = core.plane.replica.owns(core.name, key) or core.is_home(key)
             return is_owner or not core.nearest_owners(key)
 
         return self.here(prefix, after, limit, answers_for)

@@ -46,7 +46,7 @@ class LostKeys:
         machine = self._group.machine
         if machine.revision != self._revision:
             self._revision = machine.revision
-            fields = stored_value(self._group, KEY)
+            fields = stored_value(machine, KEY)
             loss = Loss(*fields[: len(Loss._fields)]) if fields else None
             self._latest = loss if loss and loss.first_revision == machine.first_revision else None
         return self._latest

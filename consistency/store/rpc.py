@@ -17,7 +17,7 @@ from typing import Any
 from quorate.consistency.crdt.limits import MAP_DEPTH_MAX
 from quorate.consistency.crdt.values import exactly
 from quorate.consistency.merkle.ports import AbsorbResult
-from quorate.consistency.replica.states import vector_from
+from quorate.consistency.replica.states import flat, vector_from
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.forwarded_writes import ForwardedWrite
 from quorate.consistency.store.key_versions import KeyVersion, version_of
@@ -198,7 +198,15 @@ class StoreRpc:
         """Return `peer`'s view of a key, and the index of the group's log at which it was read."""
         wanted = ["bounded", *level] if isinstance(level, Bounded) else [level]
         wait_ms = int(timeout_s * 900)
-        args: list[Any] = [core.name, key, wanted, _flat(past), past.strong, past.stamp, wait_ms]
+        args: list[Any] = [
+            core.name,
+            key,
+            wanted,
+            flat(past.vector),
+            past.strong,
+            past.stamp,
+            wait_ms,
+        ]
         if core.among:
             args.append(list(exactly(core.among)))
         try:
@@ -251,7 +259,7 @@ class StoreRpc:
                 key,
                 call,
                 options,
-                _flat(past),
+                flat(past.vector),
                 past.strong,
                 floor,
                 int((left_s - wait_s) * 900),  # the owner counts from the arrival
@@ -357,7 +365,7 @@ class StoreRpc:
     async def _state_at(
         self, peer: str, core: Keyspace, key: str, past: Past, timeout_s: float
     ) -> Any:
-        args = [core.name, key, _flat(past), past.strong, past.stamp, int(timeout_s * 900)]
+        args = [core.name, key, flat(past.vector), past.strong, past.stamp, int(timeout_s * 900)]
         return await self.ask(peer, FETCH, args, timeout_s)
 
     async def versions(self, core: Keyspace, key: str) -> list[KeyVersion]:
@@ -458,7 +466,3 @@ def wanted_of(options: Any, past: Past, until: float) -> UpdateRequest:
         level, until, None, wait_for, durable, "continue", replicas, past, request_id
     )
     return wanted._replace(fingerprint=bytes(more[1])) if more[1:] else wanted
-
-
-def _flat(past: Past) -> list[int]:
-    return [number for pair in past.vector.items() for number in pair]

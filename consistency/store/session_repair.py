@@ -18,13 +18,11 @@ ASKING_RATIO: Final = 0.5
 
 async def probe(plane: StoreContext, started: float, until: float) -> bool:
     """Probe all members unless that was just done, and wait. Return False at the deadline."""
-    now = plane.now()
-    if now >= until:
+    if not plane.left(until):
         return False
-    if plane.replica.freshness.last_probe_at < max(started, now - PROBE_AGAIN_S):
+    if plane.replica.freshness.last_probe_at < max(started, plane.now() - PROBE_AGAIN_S):
         plane.replica.probe()
-    await plane.notification.wait(min(until, now + PROBE_AGAIN_S))
-    plane.check()
+    await plane.pause(PROBE_AGAIN_S, until)
     return True
 
 

@@ -297,8 +297,13 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         data = codec.encode_value(value)
         if not is_int(version):
             raise UsageError(f"version= must be an int of 0 or more, not {version!r}")
-        options: UpdateOptions = {"consistency": "strong", "timeout": timeout, "session": session}
-        options |= {"request_id": request_id, "retry": retry}
+        options: UpdateOptions = {
+            "consistency": "strong",
+            "timeout": timeout,
+            "session": session,
+            "request_id": request_id,
+            "retry": retry,
+        }
         return await self._write(
             check_key(key),
             options,

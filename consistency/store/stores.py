@@ -61,6 +61,7 @@ class HostStores:
 
     def __init__(self, plane: StoreContext) -> None:
         self.plane = plane
+        self._catalog = plane.catalog
         self.forward = StoreRpc(plane, self.answer)
         self._parts: dict[str, StoreComponents] = {}
         self._refused: dict[str, ConfigError] = {}
@@ -112,8 +113,8 @@ class HostStores:
         self, name: str, replicas: Any, resolver: Any, merge: Any, samples: list[Any] | None
     ) -> StoreDef:
         what = f"store {check_store_name(name)!r}"
-        name = self.plane.catalog.storage_name(name)
-        known = self.plane.catalog.find(name)
+        name = self._catalog.storage_name(name)
+        known = self._catalog.find(name)
         if replicas is None:
             replicas = known.replicas if known else 3
         if resolver is None:
@@ -133,19 +134,18 @@ class HostStores:
 
     def _parts_of(self, declared: StoreDef, *, defined: bool) -> StoreComponents:
         name = declared.name
-        catalog = self.plane.catalog
+        catalog = self._catalog
         known = catalog.agreed.get(name)
         if known is None and (peeked := catalog.peek(name)) is not None:
             catalog.compare(declared, peeked)
-            catalog.take(peeked._replace(merge=declared.merge))
-            known = catalog.agreed[name]
+            known = catalog.take(peeked._replace(merge=declared.merge))
         if known is not None:
             if defined:
                 catalog.compare(declared, known)
             if declared.merge is not None and declared.merge is not known.merge:
-                catalog.take(known._replace(merge=declared.merge))
+                known = catalog.take(known._replace(merge=declared.merge))
             self._refused.pop(name, None)
-        parts = self._made(declared if known is None else catalog.agreed[name])
+        parts = self._made(known or declared)
         if known is None and name not in self._asking:
             self._asking.add(name)
             self.plane.spawn(self._ask(declared), f"define store {name}")
@@ -162,8 +162,8 @@ class HostStores:
                 core, writes, reads, Listing(core, self.forward), StoreLogStorage
             )
             parts.ready = lambda until: self._ready(parts, until)
-        if name in self.plane.catalog.agreed:
-            self._redefine(parts, self.plane.catalog.agreed[name])
+        if agreed := self._catalog.agreed.get(name):
+            self._redefine(parts, agreed)
         return parts
 
     def _redefine(self, parts: StoreComponents, agreed: StoreDef) -> None:
@@ -174,7 +174,7 @@ class HostStores:
         """
         declare = self._declarations.pop(agreed.name, None)
         try:
-            self.plane.catalog.compare(declare() if declare else parts.core.definition, agreed)
+            self._catalog.compare(declare() if declare else parts.core.definition, agreed)
         except ConfigError as error:
             self._refused[agreed.name] = error
             self.plane.notification.notify()
@@ -185,7 +185,7 @@ class HostStores:
     def _is_agreed(self, name: str) -> bool:
         return (
             self.plane.placement is not None
-            and name in self.plane.catalog.agreed
+            and name in self._catalog.agreed
             and name not in self._refused
         )
 
@@ -216,8 +216,8 @@ class HostStores:
         finally:
             self._asking.discard(name)
             plane.group.error_log.succeeded(what)
-        if name in plane.catalog.agreed:
-            self._made(plane.catalog.agreed[name])
+        if agreed := plane.catalog.agreed.get(name):
+            self._made(agreed)
         plane.notification.notify()
 
     async def _ready(self, parts: StoreComponents, until: float) -> None:
@@ -231,7 +231,7 @@ class HostStores:
 
         if not settled() and not plane.context.cut_off():
             now = plane.now()
-            await plane.notification.until(settled, min(until, now + PROVISIONAL_AFTER_S))
+            await plane.notification.until(settled, plane.after(PROVISIONAL_AFTER_S, until))
             # A group that is only slow is worth waiting for: without a ring, no owner is known.
             await plane.notification.until(
                 lambda: settled() or plane.context.cut_off(), (now + until) / 2
@@ -265,9 +265,9 @@ class HostStores:
 
     async def key_versions(self, name: str, key: str) -> list[KeyVersion] | None:
         """Return `StoreRpc.versions` for a store given by name, or None for an unknown store."""
-        name = self.plane.catalog.storage_name(name)
+        name = self._catalog.storage_name(name)
         parts = self._parts.get(name)
-        if parts is None and self.plane.catalog.peek(name) is None:
+        if not (parts or self._catalog.peek(name)):
             return None
         core = (parts or self._asked_for(name)).core
         await self._wait_for_keys(core, self.plane.until(None))
@@ -283,19 +283,19 @@ class HostStores:
 
     def refresh_deletions(self) -> None:
         """Retire the stores that the group has deleted."""
-        if deleted := self.plane.catalog.refresh_deletions():
+        if deleted := self._catalog.refresh_deletions():
             for name in deleted:
                 self._refused.pop(name, None)
                 if parts := self._parts.pop(name, None):
                     parts.agreed = False
-                    log.warning(DELETED, self.plane.host_id, self.plane.catalog.public_name(name))
+                    log.warning(DELETED, self.plane.host_id, self._catalog.public_name(name))
                 self.plane.on_deleted(name)
             self.plane.spawn(purge_deleted(self.plane), "purge deleted stores")
 
     def refresh_definitions(self) -> None:
         """Pick up store definitions after the group's state has changed."""
         self.refresh_deletions()
-        for definition in self.plane.catalog.refresh(self._merge_of):
+        for definition in self._catalog.refresh(self._merge_of):
             if definition.name in self._parts:
                 self._made(definition)
 
@@ -363,19 +363,18 @@ class HostStores:
         plane = self.plane
         until = plane.after(DEFINITION_WAIT_S)
         while plane.catalog.find(name) is None and plane.left(until):
-            await plane.notification.wait(until)
-            plane.check()
+            await plane.pause(DEFINITION_WAIT_S, until)
 
     def _asked_for(self, name: Any) -> StoreComponents:
         parts = self._parts.get(check_store_name(name))
-        catalog = self.plane.catalog
+        catalog = self._catalog
         if parts is not None and name in catalog.agreed:
             return parts
         if (definition := catalog.find(name)) is None:
             raise NotCommitted(f"host {self.plane.host_id!r} does not know store {name!r} yet")
         if name not in catalog.agreed:
-            catalog.take(definition._replace(merge=self._merge_of(name)))
-        return self._made(catalog.agreed[name])
+            definition = catalog.take(definition._replace(merge=self._merge_of(name)))
+        return self._made(definition)
 
     def _until(self, wait_ms: Any) -> float:
         """Return the monotonic time at which the requesting host stops waiting."""

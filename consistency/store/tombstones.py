@@ -47,8 +47,8 @@ class TombstoneCollector:
 
     async def _pass(self, revision: int) -> None:
         plane = self._plane
-        group = self._plane.group
-        stores = [store for store in plane.catalog.agreed if plane.strong.has_any(store)]
+        group = plane.group
+        stores = list(filter(plane.strong.has_any, plane.catalog.agreed))
         for store in stores:
             ns = STORE_PREFIX + store
             with group.error_log.attempt(f"moving the tombstones of {store!r}", every_s=PASS_S):
@@ -66,7 +66,7 @@ class TombstoneCollector:
     async def _has_all_updates(self) -> bool:
         """Wait until this host has every update that any member has now. Return whether it has."""
         plane = self._plane
-        replica = self._plane.replica
+        replica = plane.replica
         until = plane.until(TIMEOUT_S)
         others = replica.others()
         heads, ring = await heads_of(plane, others, until), replica.ring
@@ -103,7 +103,7 @@ class TombstoneCollector:
     def _is_responsible(self, store: str, key: str) -> bool:
         """Return whether this host is the key's first owner, and has all its updates."""
         plane = self._plane
-        replica = self._plane.replica
+        replica = plane.replica
         held = replica.key_states.store(store)
         shard = replica.partition_of(store, key), held.definition.replicas
         if plane.homes(*shard)[0] != plane.host_id or not replica.merger.is_complete(held, key):

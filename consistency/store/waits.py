@@ -14,7 +14,7 @@ from typing import NamedTuple
 from quorate.core.errors import OutcomeUnknown, QuorateError
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.signals import NEVER, MakeFuture
-from quorate.core.system.tasks import resolve
+from quorate.core.system.tasks import resolve, settle
 
 _Waiting = tuple[int, "asyncio.Future[None]", float]
 """(sequence number, future, deadline)"""
@@ -79,8 +79,7 @@ class DurableQueue:
         """Fail all waiting calls with `OutcomeUnknown`, because the host is stopping."""
         self._ended = error
         for _, future, _ in self._queue:
-            if not future.done():
-                future.set_exception(OutcomeUnknown(f"the update may be durable: {error}"))
+            settle(future, OutcomeUnknown(f"the update may be durable: {error}"))
         self._queue.clear()
 
     def statistics(self) -> dict[str, object]:
@@ -131,8 +130,8 @@ class ReplicationWaitQueue:
         queue = self._queue
         if any(waiting.until <= now for waiting in queue):
             for waiting in queue:
-                if waiting.until <= now and not waiting.future.done():
-                    waiting.future.set_result(waiting.enough())
+                if waiting.until <= now:
+                    resolve(waiting.future, waiting.enough())
             self._queue = deque(waiting for waiting in queue if not waiting.future.done())
         return bool(self._queue)
 

@@ -64,7 +64,8 @@ def _init(folder: Path, args: argparse.Namespace) -> Made:
 
 
 def _host(folder: Path, args: argparse.Namespace) -> Made:
-    authority, made = _authority(folder), Made()
+    authority = _authority(folder)
+    made = Made()
     validity = _validity(timedelta(args.days), authority)
     others = _signed(folder, authority)
     for id_ in map(check_host_id, args.ids):
@@ -84,7 +85,8 @@ def _host(folder: Path, args: argparse.Namespace) -> Made:
 
 
 def _renew(folder: Path, args: argparse.Namespace) -> Made:
-    authority, made = _authority(folder), Made()
+    authority = _authority(folder)
+    made = Made()
     known = _signed(folder, authority)
     for id_ in sorted(args.ids or known.keys() - {CA}, key=lambda id_: (id_ != CA, id_)):
         if id_ not in known:
@@ -158,7 +160,8 @@ def _require_new(folder: Path, id_: str) -> None:
 
 
 def _save(folder: Path, id_: str, certificate: x509.Certificate, key: Key | None) -> dict[str, Any]:
-    path, key_path = folder / f"{id_}.pem", folder / f"{id_}.key"
+    path = folder / f"{id_}.pem"
+    key_path = folder / f"{id_}.key"
     if key is not None:
         _write(key_path, pem_of(key), secret=True)
     _write(path, pem_of(certificate), secret=False)
@@ -186,7 +189,8 @@ def _write(path: Path, data: bytes, *, secret: bool) -> None:
 def _summary(verb: str, folder: Path, rows: list[dict[str, Any]]) -> str:
     lines: list[str] = []
     for row in rows:
-        certificate, key = word(row["certificate"]), word(row["key"])
+        certificate = word(row["certificate"])
+        key = word(row["key"])
         lines.append(f"{certificate} is valid until {row['ends'][:10]}")
         if verb == "init":
             lines.append(

@@ -47,7 +47,8 @@ async def talk(args: argparse.Namespace, client: AdminClient) -> int:
     if args.instructions == "-":
         raise UsageError("--instructions cannot be -, because standard input has the messages")
     await _start(args, client)
-    failed, lines = False, read_lines(open_input())
+    failed = False
+    lines = read_lines(open_input())
     while text := await _typed("> ", lines):
         try:
             if text.strip():
@@ -63,7 +64,7 @@ async def _start(args: argparse.Namespace, client: AdminClient) -> None:
     try:
         await client.ask("GET", path("agents", args.name))
     except Problem as problem:
-        if problem.body.get("status") != 404:
+        if problem.status != 404:
             raise
         if not args.model:
             raise UsageError(
@@ -111,7 +112,7 @@ async def _approve(name: str, client: AdminClient, lines: Iterator[str]) -> None
         try:
             await call("approve", call_id, typed.lower() in ("y", "yes"), *reason)
         except Problem as problem:
-            if problem.body.get("status") != 404:
+            if problem.status != 404:
                 raise
             echo("(that call was decided elsewhere, or has expired)", error=True)
 

@@ -65,6 +65,7 @@ class AdminClient:
         if not 0 < timeout_s <= TIMEOUT_MAX_S:
             raise UsageError(f"--timeout must be more than 0 and at most {TIMEOUT_MAX_S} seconds")
         self.timeout_s = timeout_s
+        self._wait_s = timeout_s + SLACK_S
         self._tls = believing(ca) if ca is not None or "https://" in addresses else None
         self._headers = {"Authorization": f"Bearer {token}"} if token else {}
 
@@ -109,7 +110,7 @@ class AdminClient:
         """
         request = Request(method, self._target(path, query), {}, in_pieces=True)
         with await self._answered(request) as exchange:
-            yield exchange.headers, exchange.pieces(max(SILENCE_S, self.timeout_s + SLACK_S))
+            yield exchange.headers, exchange.pieces(max(SILENCE_S, self._wait_s))
 
     async def follow(
         self, path: str, *, on_break: Callable[[Problem], object] | None = None, **query: object
@@ -127,11 +128,13 @@ class AdminClient:
                 request = Request("GET", self._target(path, query), behind, in_pieces=True)
                 with await self._answered(request) as exchange:
                     async for event in exchange.events():
-                        kind, data = event.get("event"), json.loads(event.get("data", "null"))
+                        kind = event.get("event")
+                        data = json.loads(event.get("data", "null"))
                         if kind == "problem":
                             raise Problem(data)
                         if "id" in event:
-                            behind, tries = {"Last-Event-ID": event["id"]}, FOLLOW_TRIES
+                            behind = {"Last-Event-ID": event["id"]}
+                            tries = FOLLOW_TRIES
                         if kind is not None:
                             yield kind, data
                         if kind == "end":
@@ -140,7 +143,7 @@ class AdminClient:
                     if on_break is None or not behind:
                         raise unreachable(exchange.place, "the stream ended early", sent=False)
             except Problem as problem:
-                gone = "status" not in problem.body or _is(problem, "stopped")
+                gone = not problem.status or _is(problem, "stopped")
                 if on_break is not None and behind and problem.unavailable:
                     if tries == FOLLOW_TRIES:
                         on_break(problem)
@@ -155,10 +158,10 @@ class AdminClient:
             # A missing key has the same status and type, but its route answers OPTIONS with 405.
             try:
                 probe = Request("OPTIONS", request.target, self._headers)
-                (await self._begun(place, probe, self.timeout_s + SLACK_S)).close()
+                (await self._begun(place, probe, self._wait_s)).close()
             except Problem as answer:
                 return _is(answer, "not-found")
-        return problem.body.get("status") == 405
+        return problem.status == 405
 
     def _target(self, path: str, query: Mapping[str, object]) -> str:
         return path + query_text({**query, "timeout": f"{self.timeout_s:g}"})
@@ -189,7 +192,7 @@ class AdminClient:
                         failed[place] = Problem({**problem.body, "detail": detail})
                         continue
                     # A rejection here does not rule out an earlier attempt.
-                    if not problem.unavailable and problem.body.get("status") != 401:
+                    if not problem.unavailable and problem.status != 401:
                         raise doubt or problem from None
                     failed[place] = problem
                     if request.method != "GET" and problem.outcome != "not_applied":
@@ -212,13 +215,14 @@ class AdminClient:
         if len(places) == 1:
             yield places[0]
             return
-        for wait_s in (PROBE_S, self.timeout_s + SLACK_S):
-            unready, silent = list[AdminAddress](), list[AdminAddress]()
+        for wait_s in (PROBE_S, self._wait_s):
+            unready = list[AdminAddress]()
+            silent = list[AdminAddress]()
             for place in places:
                 problem = await self._probe(place, wait_s)
                 if problem is None:
                     yield place
-                elif "status" in problem.body:
+                elif problem.status:
                     unready.append(place)
                 else:
                     failed[place] = problem
@@ -237,12 +241,12 @@ class AdminClient:
 
     async def _there_or_at_leader(self, place: AdminAddress, request: Request) -> Exchange:
         try:
-            return await self._begun(place, request, self.timeout_s + SLACK_S)
+            return await self._begun(place, request, self._wait_s)
         except Problem as problem:
             leader = _other_leader(place, problem)
             if leader is None:
                 raise
-        return await self._begun(leader, request, self.timeout_s + SLACK_S)
+        return await self._begun(leader, request, self._wait_s)
 
     async def _begun(self, place: AdminAddress, request: Request, wait_s: float) -> Exchange:
         exchange = Exchange(place, request, self._tls)
@@ -271,6 +275,6 @@ def _other_leader(asked: AdminAddress, problem: Problem) -> AdminAddress | None:
 def _of_all(failed: Mapping[AdminAddress, Problem]) -> Problem:
     """Combine the failures of all hosts into one problem, preferring a live host's error type."""
     # A host that is down may have the route that the others lack.
-    first = max(failed.values(), key=lambda why: (why.unavailable, "status" in why.body))
-    reasons = (f"{at}: {why}" if "status" in why.body else str(why) for at, why in failed.items())
+    first = max(failed.values(), key=lambda why: (why.unavailable, bool(why.status)))
+    reasons = (f"{at}: {why}" if why.status else str(why) for at, why in failed.items())
     return first if len(failed) == 1 else Problem({**first.body, "detail": "; ".join(reasons)})

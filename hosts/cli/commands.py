@@ -34,7 +34,7 @@ INPUT_LINES_MAX: Final = 1_000_000
 
 
 def _declared(name: str) -> Iterator[tuple[Operation, Command]]:
-    for operation in table.operations_of(table.COMMANDS[name][0]):
+    for operation in table.operations_of(table.COMMANDS[name]):
         yield from ((operation, one) for one in operation.commands if one.name == name)
 
 
@@ -47,7 +47,7 @@ def add(commands: Any, ask: Ask, name: str, verb: str | None = None) -> None:
     for operation, command in _declared(name):
         by_verb.setdefault(command.verb, (operation, command))
     if "" not in by_verb:
-        about = table.COMMANDS[name][1]
+        about = table.COMMAND_HELP[name]
         parent = commands.add_parser(name, help=about, description=about)
         commands = parent.add_subparsers(dest="verb", metavar="VERB", required=True)
     for operation, command in [by_verb[verb]] if verb in by_verb else by_verb.values():
@@ -187,7 +187,8 @@ def _read_input(fields: list[Field], args: argparse.Namespace) -> None:
         if words.count("-") + is_read > 1:
             raise UsageError("only one value can be -, because standard input is read once")
         if "-" in words:
-            is_read, at = True, words.index("-")
+            is_read = True
+            at = words.index("-")
             text = "".join(read_lines(open_input(), as_one=True))
             words[at : at + 1] = _split_values(text) if name == "values" else [text]
         setattr(args, name, words if isinstance(given, list) else words[0])

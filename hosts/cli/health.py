@@ -33,7 +33,7 @@ async def _verdict(client: AdminClient) -> dict[str, Any]:
 
 
 def _unknown(why: Problem) -> dict[str, Any]:
-    if why.body.get("status") == 401:
+    if why.status == 401:
         remedy = "Pass the host's token with --token or $QUORATE_TOKEN."
     else:
         remedy = "Start the host, or try another one with --admin."
@@ -73,7 +73,7 @@ async def ok_to_stop(args: argparse.Namespace, client: AdminClient) -> int:
                 echo(json_text(body) if args.json else tables.health(body))
                 return 0 if body["ok"] else 1
         except Problem as problem:  # the asked host may be restarting
-            status = problem.body.get("status", 0)
+            status = problem.status or 0
             if 400 <= status < 500 or time.monotonic() >= until:
                 raise
         await pause(ASK_AGAIN_S)

@@ -22,20 +22,16 @@ def run(args: argparse.Namespace) -> int:
     """Check the history, print the verdict and return the exit code."""
     options = _options(args)
     verdict = models.check(args.model, _read(args.history), options)
-    if args.json:
-        echo(json_text(verdict.as_dict()))
-    else:
-        echo(verdict.text())
+    echo(json_text(verdict.as_dict()) if args.json else verdict.text())
     return verdict.exit_code
 
 
 def _options(args: argparse.Namespace) -> models.Options:
     for name in ("steps", "bound_ms", "bound_versions", "clock_error_ms"):
         value = getattr(args, name)
-        if value is not None and not value >= (1 if name == "steps" else 0):
-            raise UsageError(
-                f"--{name.replace('_', '-')} is {value}: it must be at least {int(name == 'steps')}"
-            )
+        least = 1 if name == "steps" else 0
+        if value is not None and not value >= least:
+            raise UsageError(f"--{name.replace('_', '-')} is {value}: it must be at least {least}")
     return models.Options(
         args.steps or STEPS_MAX,
         args.bound_ms,

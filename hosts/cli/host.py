@@ -44,14 +44,13 @@ async def run(args: argparse.Namespace) -> int:
 
 
 def _report_ready(host: Host, *, as_json: bool) -> None:
-    ready = {
-        "host": host.id,
-        "listen": host.address,
-        "admin": host.admin_address,
-        "pid": os.getpid(),
-    }
+    admin = host.admin_address
     if as_json:
-        echo(json.dumps(ready))
-        return
-    admin = f", admin API on {ready['admin']}" if ready["admin"] else ""
-    echo(f"host {ready['host']} listens on {ready['listen']}{admin}")
+        echo(
+            json.dumps(
+                {"host": host.id, "listen": host.address, "admin": admin, "pid": os.getpid()}
+            )
+        )
+    else:
+        api = f", admin API on {admin}" if admin else ""
+        echo(f"host {host.id} listens on {host.address}{api}")

@@ -33,8 +33,9 @@ class Problem(Exception):
     def __init__(self, body: Mapping[str, Any]) -> None:
         self.body = dict(body)
         super().__init__(str(self.body.get("detail") or body.get("title")))
-        wrong = body.get("status") in (400, 413)
-        self.exit_code = 2 if wrong else 1
+        self.status: int | None = body.get("status")
+        """The HTTP status, or None if no host has answered."""
+        self.exit_code = 2 if self.status in (400, 413) else 1
 
     @property
     def outcome(self) -> str:
@@ -43,7 +44,7 @@ class Problem(Exception):
     @property
     def unavailable(self) -> bool:
         """Whether another host might succeed where this one failed."""
-        return self.body.get("status") in (None, 503, 504, 507) and self.outcome != "applied"
+        return self.status in (None, 503, 504, 507) and self.outcome != "applied"
 
 
 def unreachable(url: object, error: object, *, sent: bool) -> Problem:
@@ -138,7 +139,8 @@ class Exchange:
             raise Problem({"status": status, **json.loads(data)})
 
     def _connect(self, timeout_s: float) -> socket.socket:
-        name, port = self._url.hostname, self._url.port or PORTS[self._url.scheme]
+        name = self._url.hostname
+        port = self._url.port or PORTS[self._url.scheme]
         sock = socket.create_connection((self.place.ip or name, port), timeout_s)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if self._url.scheme == "https":

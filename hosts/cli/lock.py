@@ -104,7 +104,8 @@ def _process_group() -> Generator[int]:
     # Job control would stop the renewals but not the command, or the reverse.
     for number in (signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU):
         signal.signal(number, signal.SIG_IGN)
-    argv, pipe = [sys.executable, "-I", "-S", "-c", GUARD], subprocess.PIPE
+    argv = [sys.executable, "-I", "-S", "-c", GUARD]
+    pipe = subprocess.PIPE
     with subprocess.Popen(argv, stdin=pipe, stdout=pipe, process_group=0) as guard:
         assert guard.stdout is not None
         guard.stdout.read(1)

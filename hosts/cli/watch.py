@@ -46,7 +46,8 @@ async def run_output(args: argparse.Namespace, client: AdminClient) -> int:
 
 async def watch_topic(args: argparse.Namespace, client: AdminClient) -> int:
     """Print a line for each message, and return the exit code. Raises `Problem`."""
-    where, seen = path("topics", args.name, "watch"), 0
+    where = path("topics", args.name, "watch")
+    seen = 0
     async for kind, data in client.follow(where, pattern=args.pattern, after=args.after):
         if kind == "message":
             text = f"{data['subject']}: {json_text(data['value'])}"

@@ -702,7 +702,8 @@ class Host(Client, PublicApi):
             Unavailable: The group did not confirm the removal.
         """
         seconds = REMOVE_TIMEOUT_S if timeout is None else timeout
-        clients, work = self.members.clients, self.members.work
+        clients = self.members.clients
+        work = self.members.work
         await self.members.check_removal(self.id, seconds)
         try:
             await work.run(self.settings.drain_timeout_s)

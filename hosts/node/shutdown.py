@@ -44,7 +44,8 @@ async def finish_work(
         runtime: The components of the host.
         drain_clients: Sends the clients away within the given seconds, if the host serves any.
     """
-    departure, settings = runtime.departure, runtime.settings
+    departure = runtime.departure
+    settings = runtime.settings
 
     async def finish_callers() -> None:
         if drain_clients is not None:  # first, because a client's request may wait for a job

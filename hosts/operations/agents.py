@@ -212,7 +212,8 @@ async def start(call: Call, request: StartAgent) -> Place:
     Its class must be registered on a host. A name that is taken returns 409, unless `on_conflict`
     says otherwise. Each of `owners` is an agent name or `{"lease": id}`.
     """
-    agents, given = call.host.agents, msgspec.structs.asdict(request)
+    agents = call.host.agents
+    given = msgspec.structs.asdict(request)
     options = {key: value for key, value in given.items() if value is not None}
     if "owners" in options:
         options["owner"] = [_owner(one) for one in options.pop("owners")]
@@ -404,7 +405,8 @@ async def stop(call: Call, request: StopAgent) -> Stopped:
     Its state is deleted unless its class sets `keep_state`, and the agents that depend on it also
     stop. Returns 404 if the agent does not exist.
     """
-    name, stop = request.name, call.host.runtime.agents.parts.agent_service.stop
+    name = request.name
+    stop = call.host.runtime.agents.parts.agent_service.stop
     try:
         existed = await stop(name, request.reason, request.life or 0, **call.change)
     except NotFound:  # only the condition raises it
@@ -722,7 +724,8 @@ async def retry_dead_letter(call: Call, request: OneDeadLetter) -> RetriedDeadLe
     """
     from quorate.hosts.agents.messaging.dead_letters import find_letter
 
-    group, id_ = call.host.runtime.group, request.id
+    group = call.group
+    id_ = request.id
     await group.read_point("linearizable", call.timeout)
     letters = await call.host.runtime.agents.parts.dead_letter_candidates(id_)
     exists = any(letter.id == id_ for letter in letters)

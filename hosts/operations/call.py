@@ -12,6 +12,7 @@ from quorate.hosts.operations import table
 from quorate.hosts.operations.fields import plain
 
 if TYPE_CHECKING:
+    from quorate.core.group.group import Group
     from quorate.core.group.idempotency import WriteKeywords
     from quorate.hosts.node.host import Host
     from quorate.hosts.settings.roles import Role
@@ -27,6 +28,10 @@ class Call(Struct, frozen=True):
     request_id: str | None = None
     is_connected: Callable[[], bool] = lambda: True
     """Returns whether the caller can still receive the response."""
+
+    @property
+    def group(self) -> Group:
+        return self.host.runtime.group
 
     @property
     def change(self) -> WriteKeywords:

@@ -186,7 +186,8 @@ async def reachability(call: Call, request: Empty) -> dict[str, Any]:
 
     from quorate.hosts.node.health.collect import REACHABILITY
 
-    host, timeout_s = call.host, min(call.timeout, ASK_MAX_S)
+    host = call.host
+    timeout_s = min(call.timeout, ASK_MAX_S)
 
     async def links_of(other: str) -> Any:
         try:

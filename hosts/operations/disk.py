@@ -65,7 +65,7 @@ async def usage(call: Call, request: Empty) -> dict[str, Any]:
     sizes = await call.host.runtime.disk.measure(call.timeout / 2)
     return {
         "host": call.host.id,
-        "history_bytes_max": call.host.runtime.group.machine.events_bytes_max,
+        "history_bytes_max": call.group.machine.events_bytes_max,
         **sizes,
     }
 
@@ -141,7 +141,8 @@ async def limit_history(call: Call, request: HistoryLimitRequest) -> HistoryLimi
     from quorate.core.machine.watch_history import LIMIT_KEY, LIMIT_NAMESPACE
     from quorate.core.values import codec
 
-    group, value = call.host.runtime.group, codec.dumps(request.bytes)
+    group = call.group
+    value = codec.dumps(request.bytes)
     put = commands.put(LIMIT_KEY, value, ns=LIMIT_NAMESPACE)
     _, _, answer = await group.once.propose(
         LIMIT_NAMESPACE, put, len(value), call.timeout, call.request_id

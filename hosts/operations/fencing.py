@@ -52,7 +52,8 @@ async def fence_of(
     if (options.get("consistency") or default_level(options)) != "strong":
         raise UsageError("only a strong write can have a token, because the cluster checks it")
     kind, query = ("election", Machine.election) if request.lock is None else ("lock", Machine.lock)
-    name, group = request.lock or request.election or "", call.host.runtime.group
+    name = request.lock or request.election or ""
+    group = call.group
     argument_checks.name(name)
     if (outer := current_fence.get()) and outer.current(group):
         # A client would take a refusal for the loss of its own lock.

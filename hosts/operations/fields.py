@@ -111,14 +111,16 @@ def fields_of(request: type[Struct], method: str, path: str) -> tuple[Field, ...
 
 
 def _field(info: msgspec.structs.FieldInfo, method: str, path: str) -> Field:
-    hint, name = info.type, info.encode_name
+    hint = info.type
+    name = info.encode_name
     bare = _bare(hint)
     present = _without_none(bare)
     inner = getattr(present, "__metadata__", ()) if present is not bare else ()
     outer = getattr(hint, "__metadata__", ())
     markers: tuple[object, ...] = (*inner, *outer)
     if header := next((one for one in markers if isinstance(one, Header)), None):
-        where, name = "header", header.name
+        where = "header"
+        name = header.name
     elif f"{{{name}}}" in path or f"{{{name}+}}" in path:
         where = "path"
     elif BODY in markers:

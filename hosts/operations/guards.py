@@ -51,7 +51,7 @@ async def list_limits(call: Call, request: PageRequest) -> dict[str, Any]:
     """
     from quorate.core.coordination.guards import listing
 
-    group = call.host.runtime.group
+    group = call.group
     limits = listing.limits(group.machine, request.after, group.time.now_ms())
     return first_of("limits", limits, request.limit)
 
@@ -85,7 +85,7 @@ async def list_breakers(call: Call, request: PageRequest) -> dict[str, Any]:
     """
     from quorate.core.coordination.guards import listing
 
-    group = call.host.runtime.group
+    group = call.group
     breakers = listing.breakers(group.machine, request.after, group.time.now_ms())
     return first_of("breakers", breakers, request.limit)
 

@@ -19,7 +19,7 @@ async def unless_finished[T: (int, bool)](
 
     if call.request_id is None:
         return await work(timeout=call.timeout)
-    group = call.host.runtime.group
+    group = call.group
     await group.read_point("linearizable", call.timeout)
     known: Any = group.once.known_first(thing, call.request_id)
     if known is not None:

@@ -64,7 +64,7 @@ def lease_id(call: Call, text: str) -> int:
 
 async def propose(call: Call, scope: str, command: commands.Command) -> list[Any]:
     """Propose a command and return its result. The call's request ID applies within `scope`."""
-    group = call.host.runtime.group
+    group = call.group
     done = await group.once.propose(scope, command, COMMAND_BYTES, call.timeout, call.request_id)
     return done[2]
 
@@ -89,7 +89,7 @@ async def grant(call: Call, request: Grant) -> Lease:
         raise LimitExceeded("ttl must be at most one week")
     if request.ttl < TTL_MIN_S:
         raise UsageError(f"ttl must be at least {TTL_MIN_S} seconds, not {request.ttl}")
-    command = commands.lease_grant(int(request.ttl * 1000), call.host.runtime.group.new_id())
+    command = commands.lease_grant(int(request.ttl * 1000), call.group.new_id())
     result = results.raise_for(await propose(call, THING, command), "lease")
     return Lease(str(result[1]), request.ttl)
 

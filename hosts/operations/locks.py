@@ -86,9 +86,10 @@ async def _take(call: Call, kind: Kind, request: Acquire, value: bytes = b"") ->
     from quorate.core.machine import argument_checks, commands, locks, results
     from quorate.core.system.clock import countdown
 
-    group, name, lease = call.host.runtime.group, request.name, _lease(call, kind, request)
+    group, name, lease = call.group, request.name, _lease(call, kind, request)
     argument_checks.text("holder", request.holder, HOLDER_BYTES_MAX)
-    left, scope = countdown(group.clock, call.timeout), f"{kind}\0{name}\0{lease}"
+    left = countdown(group.clock, call.timeout)
+    scope = f"{kind}\0{name}\0{lease}"
     chance = MARK + group.rng.randbytes(locks.CHANCE_BYTES - len(MARK))
     owner = locks.owner_of(chance, 1, group.clock.wall(), request.holder)
     if call.request_id is not None:  # All attempts of one request share a place in the queue.
@@ -122,7 +123,8 @@ async def _take(call: Call, kind: Kind, request: Acquire, value: bytes = b"") ->
 async def _wait_granted(call: Call, claim: ClaimId, timeout_s: float) -> int:
     import asyncio
 
-    group, what = call.host.runtime.group, f"{claim.kind} {claim.name!r}"
+    group = call.group
+    what = f"{claim.kind} {claim.name!r}"
     try:
         async with asyncio.timeout(timeout_s):
             token = await group.wait_granted(claim, None)
@@ -142,7 +144,7 @@ async def _wait_granted(call: Call, claim: ClaimId, timeout_s: float) -> int:
 def _held_text(call: Call, claim: ClaimId) -> str:
     from quorate.core.coordination.holders import holding, in_words
 
-    record = getattr(call.host.runtime.group.machine, claim.kind)(claim.name)
+    record = getattr(call.group.machine, claim.kind)(claim.name)
     return f"{claim.kind} {claim.name!r} is {in_words(list(holding(record).values()))}"
 
 
@@ -160,7 +162,7 @@ async def _release(call: Call, kind: Kind, request: Release) -> ClaimReleased:
     from quorate.core.machine.records import LockRecord
     from quorate.hosts.operations.idempotency import unless_finished
 
-    group, name, lease = call.host.runtime.group, request.name, _lease(call, kind, request)
+    group, name, lease = call.group, request.name, _lease(call, kind, request)
 
     async def remove_claims(timeout: float) -> bool:
         record = await _read(call, kind, name)
@@ -187,7 +189,7 @@ async def _read(call: Call, kind: Kind, name: str) -> LockRecord | ElectionRecor
     from quorate.core.machine import argument_checks
 
     argument_checks.name(name)
-    machine = await call.host.runtime.group.read_point("linearizable", call.timeout)
+    machine = await call.group.read_point("linearizable", call.timeout)
     return getattr(machine, kind)(name)
 
 

@@ -39,7 +39,8 @@ class Members(Struct):
 def _keeping(rule: Any) -> str:
     if rule is None:
         return "the cluster keeps no number of voters"
-    count, silent_s = rule["count"], rule["silent_s"]
+    count = rule["count"]
+    silent_s = rule["silent_s"]
     return f"the cluster keeps {count} voters, and replaces one that is silent for {silent_s:g} s"
 
 

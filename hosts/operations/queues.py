@@ -164,7 +164,8 @@ class Jobs(Page):
 def _listed(call: Call, request: ListJobs, job: handles.Job[Any]) -> ListedJob:
     from quorate.hosts.queues.job import unloaded_value
 
-    listed, group = ListedJob(**asdict(_stored(job))), call.host.runtime.group
+    listed = ListedJob(**asdict(_stored(job)))
+    group = call.group
     if unloaded_value(job):
         listed.value_cut = True
     if request.times and (row := group.machine.jobs.row(request.name, job.id)):

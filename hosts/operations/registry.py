@@ -246,7 +246,7 @@ def _claimants(
 
     def described(one: Claimant, *, holds: bool) -> dict[str, Any]:
         slots, since, name = decode_owner(one.owner)
-        lease = call.host.runtime.group.machine.lease(one.lease)
+        lease = call.group.machine.lease(one.lease)
         return {
             "name": name,
             "holds": holds,
@@ -298,9 +298,7 @@ async def list_locks(call: Call, request: ListClaims) -> dict[str, Any]:
     The list is this host's copy, which may be stale. `claimants` adds up to 20 holders and 20
     waiters of each lock.
     """
-    found = call.host.runtime.group.machine.locks(
-        request.prefix, after=request.after, limit=request.limit + 1
-    )
+    found = call.group.machine.locks(request.prefix, after=request.after, limit=request.limit + 1)
     rows = (_lock(one) | _claimants(call, request, one) for one in found)
     return first_of("locks", rows, request.limit)
 
@@ -342,7 +340,7 @@ async def list_elections(call: Call, request: ListClaims) -> dict[str, Any]:
     """
     from quorate.core.machine.argument_checks import SHARDS_PREFIX
 
-    read = partial(call.host.runtime.group.machine.elections, limit=request.limit + 1)
+    read = partial(call.group.machine.elections, limit=request.limit + 1)
     found = [one for one in read(request.prefix, after=request.after) if one.name < SHARDS_PREFIX]
     found += read(request.prefix, after=max(request.after, f"{SHARDS_PREFIX}\U0010ffff"))
     rows = (_election(one) | _claimants(call, request, one) for one in found)

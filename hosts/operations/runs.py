@@ -99,8 +99,8 @@ async def find(call: Call, request: OneRun) -> handles.Run[Any]:
     from quorate.hosts.runs.watch import find_run
 
     run = call.host.runs.get(request.id)
-    await call.host.runtime.group.read_point("linearizable", call.timeout)
-    find_run(call.host.runtime.group, request.id)
+    await call.group.read_point("linearizable", call.timeout)
+    find_run(call.group, request.id)
     return run
 
 
@@ -116,9 +116,12 @@ def _unsent(call: Call, request: MethodCall) -> Any:
 
 
 def _with_dates(row: dict[str, Any]) -> dict[str, Any]:
-    known = [key for key in TIMES if row.get(key) is not None]
-    times = {key: datetime.fromtimestamp(min(row[key], LAST_S), UTC) for key in known}
-    return {**row, **{key: f"{at:%Y-%m-%dT%H:%M:%SZ}" for key, at in times.items()}}
+    dates = {
+        key: f"{datetime.fromtimestamp(min(seconds, LAST_S), UTC):%Y-%m-%dT%H:%M:%SZ}"
+        for key in TIMES
+        if (seconds := row.get(key)) is not None
+    }
+    return {**row, **dates}
 
 
 def _show_page(body: Any, name: str, order: str = "id") -> str:
@@ -286,7 +289,8 @@ async def start(call: Call, request: StartRun) -> Id:
     unless the agent starts within 30 s. The `Idempotency-Key` becomes the run ID. Reusing it with
     other arguments returns 422 for an hour, and then 400.
     """
-    unsent, delay = _unsent(call, request), request.delay or 0
+    unsent = _unsent(call, request)
+    delay = request.delay or 0
     run: handles.Run[Any] = await call.host.runs.start(
         unsent, delay=delay, key=request.key, key_limit=request.key_limit, **call.change
     )
@@ -311,7 +315,7 @@ async def get(call: Call, request: OneRun) -> dict[str, Any]:
     from quorate.hosts.runs.run_handle_service import refresh_positions
 
     run = await find(call, request)
-    await refresh_positions(call.host.runtime.group, [service_of(run)])
+    await refresh_positions(call.group, [service_of(run)])
     return await described(run)
 
 
@@ -489,7 +493,7 @@ async def cancel(call: Call, request: RunWithEtag) -> CancelledRun:
     """
     from quorate.hosts.runs.run import require_etag
 
-    run, once = await find(call, request), call.host.runtime.group.once
+    run, once = await find(call, request), call.group.once
     ended = run.status in ("done", "failed", "cancelled")
     if call.request_id is not None:  # A repeated request gets the first response.
         ended = await once.first(f"run.cancel\0{run.id}", call.request_id, ended, call.timeout)

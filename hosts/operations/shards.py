@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 from msgspec import Struct
 
 from quorate.hosts.operations.call import Call
-from quorate.hosts.operations.fields import LIST_ITEMS_MAX, After, LeaseId, Limit
+from quorate.hosts.operations.fields import LeaseId, PageRequest
 from quorate.hosts.operations.formatting import tables
 from quorate.hosts.operations.operation import Argument, Command, Operation
 from quorate.hosts.operations.pagination import Page, first_of
@@ -20,11 +20,6 @@ if TYPE_CHECKING:
     from quorate.core.machine.records import ElectionRecord
 
 SECTION = "Keys, names and locks"
-
-
-class ListShards(Struct):
-    after: After = ""
-    limit: Limit = LIST_ITEMS_MAX
 
 
 class ShardMember(Struct):
@@ -90,11 +85,11 @@ def _members(records: list[ElectionRecord]) -> list[dict[str, Any]]:
     missing={"python": "`request` lists them."},
     response=ShardGroups,
 )
-async def list_shards(call: Call, request: ListShards) -> dict[str, Any]:
+async def list_shards(call: Call, request: PageRequest) -> dict[str, Any]:
     """List who runs each singleton and shard.
 
     The members are in the order in which they joined. The list is this host's copy, which may be
     stale.
     """
-    groups = _groups(call.host.runtime.group.machine, request.after)
+    groups = _groups(call.group.machine, request.after)
     return first_of("groups", groups, request.limit)

@@ -91,8 +91,10 @@ def _bytes_of(text: str, what: str) -> bytes:
 
 def _existing(host: Host, name: str, consistency: str | None = None) -> handles.Store:
     stores = host.runtime.stores
-    catalog = stores.parts.plane.catalog if stores.is_open else None
-    if catalog is None or catalog.storage_name(name) not in stores.replica.stores():
+    if (
+        not stores.is_open
+        or stores.parts.plane.catalog.storage_name(name) not in stores.replica.stores()
+    ):
         from quorate.hosts.node.health.readiness import not_ready_reason
 
         if reason := not_ready_reason(host.status()):  # the store may be in entries that it lacks
@@ -159,14 +161,14 @@ class Stores(Struct):
 
 
 def _summary(host: Host, name: str) -> Store:
-    stores = host.runtime.stores
-    replica = stores.replica
-    agreed = stores.request_handler.plane.catalog.agreed.get(name)
-    strong = stores.parts.plane.strong.keys(name, "", "", KEYS_COUNTED_MAX + 1)
+    plane = host.runtime.stores.parts.plane
+    replica = plane.replica
+    agreed = plane.catalog.agreed.get(name)
+    strong = plane.strong.keys(name, "", "", KEYS_COUNTED_MAX + 1)
     keys = len({*strong, *islice(replica.keys(name), KEYS_COUNTED_MAX + 1)})
     conflicts = len(replica.conflicts(name, b"", CONFLICTS_COUNTED_MAX + 1))
     return Store(
-        stores.parts.plane.catalog.public_name(name),
+        plane.catalog.public_name(name),
         resolver=None if agreed is None else agreed.resolver,
         replicas=(replica.key_states.store(name).definition if agreed is None else agreed).replicas,
         keys=min(keys, KEYS_COUNTED_MAX),
@@ -193,19 +195,15 @@ async def list_stores(call: Call, request: Empty) -> Stores:
         return Stores([], open=False)
     replica = stores.replica
     names = sorted({*stores.request_handler.plane.catalog.agreed, *replica.stores()})
-    ring = None if replica.placement is None else replica.placement.ring
+    no_ring = {"epoch": 0, "hosts": list[str](), "before": None}
+    ring: Any = no_ring if replica.ring is None else replica.ring.to_plain()
     log: Any = replica.log.statistics()
     peers: Any = call.host.runtime.replication.lag()
     return Stores(
         [_summary(call.host, name) for name in names],
         open=True,
         actor=replica.identity.actor,
-        ring=Ring(
-            epoch=0 if ring is None else ring.epoch,
-            hosts=[] if ring is None else list(ring.hosts),
-            moving_from=None if ring is None or ring.before is None else list(ring.before),
-            moves=stores.rebalancer.statistics(),
-        ),
+        ring=Ring(ring["epoch"], ring["hosts"], ring["before"], stores.rebalancer.statistics()),
         log={name: log[name] for name in ("retained_records", "retained_bytes")},
         peers=peers,
         problems=list(stores.problems),
@@ -455,7 +453,8 @@ async def put(call: Call, request: PutKey) -> dict[str, Any]:
             return _receipt(await store.put(request.key, request.value, **options))
         if request.consistency not in (None, "strong"):
             raise UsageError("version= is for strong writes")
-        session, key = options.get("session"), request.key
+        session = options.get("session")
+        key = request.key
         return _receipt(
             await store.cas(
                 key, request.value, version=request.version, session=session, **call.change
@@ -568,9 +567,11 @@ async def list_conflicts(call: Call, request: ListConflicts) -> dict[str, Any]:
     from quorate.core.calls.pagination import PageBudget
 
     after = _bytes_of(request.after, "after")
-    found, budget = list[dict[str, Any]](), PageBudget(request.limit + 1, LIST_BYTES_MAX)
+    found = list[dict[str, Any]]()
+    budget = PageBudget(request.limit + 1, LIST_BYTES_MAX)
     async for entry in _existing(call.host, request.store).conflicts(after=after, follow=False):
-        losers, more = entry.losers[:LOSERS_SHOWN_MAX], len(entry.losers) > LOSERS_SHOWN_MAX
+        losers = entry.losers[:LOSERS_SHOWN_MAX]
+        more = len(entry.losers) > LOSERS_SHOWN_MAX
         found.append({**entry._asdict(), "losers": losers, "losers_more": more})
         if len(found) > request.limit or not budget.take(found[-1]):
             break  # The extra row shows that more follow.

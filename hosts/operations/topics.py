@@ -92,7 +92,8 @@ async def list_topics(call: Call, request: PageRequest) -> Object:
 
     from quorate.hosts.topics.rows import topics_of
 
-    group, names = call.host.runtime.group, list[str]()
+    group = call.group
+    names = list[str]()
     await group.read_point("linearizable", call.timeout)
     while len(names) <= request.limit:
         after = names[-1] if names else request.after
@@ -420,7 +421,8 @@ async def fail(call: Call, request: MessageFailed) -> Cursor:
 
     With `"again": false`, dead-letter the message at once.
     """
-    held, why = _held(request), request.reason or "no reason was given"
+    held = _held(request)
+    why = request.reason or "no reason was given"
     return await _end(call, held, held.failed(why, again=request.again))
 
 
@@ -497,7 +499,8 @@ def _letter(letter: letters.FailedMessage) -> Object:
     from quorate.hosts.topics.rows import decode_row
 
     fields = dict(vars(letter))
-    row, value = decode_row(fields.pop("encoded")), None
+    row = decode_row(fields.pop("encoded"))
+    value = None
     with suppress(Unreadable):  # `why` then reports this.
         value = row.message().value
     return {**fields, "subject": row.subject, "message_id": row.id, "value": value}

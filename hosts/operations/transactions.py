@@ -69,7 +69,8 @@ def _step(step: TxnStep) -> txn.Operation:
     from quorate.core.coordination import txn
 
     options = plain(step)
-    op, key = options.pop("op"), options.pop("key")
+    op = options.pop("op")
+    key = options.pop("key")
     if unknown := options.keys() - OPTIONS.get(op, ()):
         raise UsageError(f"the {op} of {key!r:.60} takes no {min(unknown)!r}")
     if op == "put":

@@ -41,7 +41,8 @@ class _Absent:
     """Stands in for a service. Its methods can be passed to a step, but not called."""
 
     def __init__(self, refuse: Refuse, what: str, **present: Any) -> None:
-        self._refuse, self._what = refuse, what
+        self._refuse = refuse
+        self._what = what
         vars(self).update(present)
 
     def __getattr__(self, name: str) -> _Absent:
@@ -102,14 +103,16 @@ class _State(AgentState):
         return self._snapshot.view(full, strong_only=level == "linearizable")
 
     def events(self, name: str, **options: Any) -> Any:
-        keys, what = LogKeys(name, self._keys.prefix), f"uses the event log {name!r}"
+        keys = LogKeys(name, self._keys.prefix)
+        what = f"uses the event log {name!r}"
 
         async def read(
             from_: Any = 0, to: Any = None, *, level: Any = None, limit: Any = None, **more: Any
         ) -> list[Event]:
             if level != "linearizable" or more or not isinstance(from_, int):
                 self._refuse(what)
-            events, first = list[Event](), max(1, from_)
+            events = list[Event]()
+            first = max(1, from_)
             for number in range(first, first + (limit or ALL_ROWS)):
                 row = decoded(self._snapshot.view(keys.event(STRONG, number)).value)
                 event = None if row is None else from_row(name, STRONG, number, row)

@@ -10,9 +10,8 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.consistency.ring.placement import Ring
-from quorate.consistency.store.catalog import NAMESPACE
+from quorate.consistency.store.catalog import NAMESPACE, stored_value
 from quorate.consistency.store.keyring import KEY_NAME
-from quorate.core.coordination.kv import record_of
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
@@ -29,8 +28,8 @@ RINGS_MISSED_MAX: Final = 1000
 
 def ring_of(machine: Machine) -> Ring | None:
     """Return the ring that assigns store keys to hosts, or None if there is none yet."""
-    row = machine.kv_get(RING_KEY, NAMESPACE)
-    return None if row is None else Ring.from_plain(record_of(row).value)
+    plain = stored_value(machine, RING_KEY)
+    return None if plain is None else Ring.from_plain(plain)
 
 
 def begin_new_group(machine: Machine, hosts: tuple[str, ...], session: int, paused: bool) -> None:

@@ -31,6 +31,7 @@ from quorate.core.errors import QuorateError, Timeout, Unavailable
 from quorate.core.machine.machine import META_KEY
 from quorate.core.machine.store import META, TABLES
 from quorate.core.storage.chunked_scan import PIECE_BYTES_MAX
+from quorate.core.system.clock import countdown
 from quorate.core.system.tasks import time_limit
 from quorate.core.values import codec
 from quorate.hosts.node.backup import erasure
@@ -69,7 +70,8 @@ class BackupJob:
         self._keeps_history = history
         self._runtime = runtime
         self._group = runtime.group
-        self._until = runtime.clock.monotonic() + min(timeout_s, PREPARE_S)
+        self._stores = runtime.stores
+        self._left = countdown(runtime.clock, min(timeout_s, PREPARE_S))
         self._number = self._group.new_id()
         self._copy: Copy | None = None
         self._asked: list[str] = []
@@ -108,9 +110,6 @@ class BackupJob:
             await self._copy.close()
         await self._everywhere(self._asked, handler.END, [])
 
-    def _left(self) -> float:
-        return max(0.0, self._until - self._runtime.clock.monotonic())
-
     async def _ask(self, host: str, method: str, args: list[Any], seconds: float = ASK_S) -> Any:
         return await self._group.requests.ask(host, method, [self._number, *args], seconds)
 
@@ -131,10 +130,10 @@ class BackupJob:
         # Check for a quorum first, so that turns are not paused in vain.
         await self._group.reads.wait_read_point(self._left())
         while True:
-            self._runtime.stores.refresh()
-            if self._runtime.stores.is_open:
+            self._stores.refresh()
+            if self._stores.is_open:
                 await self._know_homes()
-                self._deleted_stores = list(self._runtime.stores.parts.plane.catalog.successors)
+                self._deleted_stores = list(self._stores.parts.plane.catalog.successors)
                 for store in self._deleted_stores:
                     await purge_strong(self._group, store)
             reached = self._reached()
@@ -144,7 +143,8 @@ class BackupJob:
             finally:
                 await self._everywhere(reached, handler.RELEASE, [])
             await self._close()
-            self._copy, self._asked = None, []
+            self._copy = None
+            self._asked = []
             if not self._left():
                 raise Timeout(
                     "agent turns could not be paused for long enough to start a backup: retry "
@@ -172,7 +172,7 @@ class BackupJob:
             Whether the ring stayed the same, and turns stayed paused until the last copy had begun.
         """
         epoch = self._ring_epoch()
-        asked = self._whom_to_ask(reached) if self._runtime.stores.is_open else []
+        asked = self._whom_to_ask(reached) if self._stores.is_open else []
         await self._from_all(asked, handler.PREPARE)
         seconds = min(HOLD_S, self._left())
         held = await self._everywhere(reached, handler.HOLD, [seconds], seconds + 1)
@@ -186,10 +186,9 @@ class BackupJob:
         await self._group.reads.wait_read_point(self._left())
         self._copy = await self._runtime.backups.copies.group(f"{self._number:x}")
         released = await self._everywhere(reached, handler.RELEASE, [])
-        stores = self._runtime.stores
-        stores.refresh()
+        self._stores.refresh()
         self._replica_counts = self._replicas()
-        if stores.is_open and stores.replica.deleted != set(self._deleted_stores):
+        if self._stores.is_open and self._stores.replica.deleted != set(self._deleted_stores):
             return False  # the copies may have a part of a store that was just deleted
         if epoch != self._ring_epoch() or not self._homes.keys() >= {
             *self._replica_counts.values()
@@ -208,17 +207,16 @@ class BackupJob:
     # --- choosing the hosts to copy ---------------------------------------------------------------
 
     async def _know_homes(self) -> None:
-        plane = self._runtime.stores.parts.plane
-        if not await plane.notification.until(lambda: plane.placement is not None, self._until):
+        plane = self._stores.parts.plane
+        if not await plane.wait_for_ring(plane.after(self._left())):
             raise Unavailable(
                 "store keys have not been assigned to hosts yet: retry later; nothing was written"
             )
 
     def _whom_to_ask(self, reached: list[str]) -> list[str]:
         """Return a small set of hosts that has all keys, this host first. Raises `Unavailable`."""
-        runtime = self._runtime
-        plane = runtime.stores.parts.plane
-        asked = [runtime.host_id]
+        plane = self._stores.parts.plane
+        asked = [self._runtime.host_id]
         self._homes.clear()
         for replicas in sorted({REPLICAS_HOSTS, *self._replicas().values()}):
             homes: list[str] = []
@@ -238,13 +236,11 @@ class BackupJob:
         return asked
 
     def _ring_epoch(self) -> int:
-        stores = self._runtime.stores
-        return stores.parts.plane.epoch if stores.is_open else 0
+        return self._stores.parts.plane.epoch if self._stores.is_open else 0
 
     def _replicas(self) -> dict[str, int]:
         """Return the replica count of each store."""
-        stores = self._runtime.stores
-        return dict(stores.parts.replica.stores()) if stores.is_open else {}
+        return dict(self._stores.replica.stores()) if self._stores.is_open else {}
 
     async def _about_of(self, host: str) -> list[Any]:
         while True:
@@ -274,11 +270,12 @@ class BackupJob:
             try:
                 await kv.put(records.BACKUP_KEY, self._runtime.clock.wall())
             except QuorateError as error:
-                self._runtime.stores.on_problem(f"the time of a backup was not stored: {error}")
+                self._stores.on_problem(f"the time of a backup was not stored: {error}")
 
     async def _parts(self) -> AsyncIterator[list[Any]]:
         assert self._copy is not None
-        runtime, counts = self._runtime, {"records": 0, "keys": 0, "conflicts": 0}
+        runtime = self._runtime
+        counts = {"records": 0, "keys": 0, "conflicts": 0}
         meta = codec.loads(await self._copy.read(lambda engine: engine.get(META, META_KEY)) or b"")
         yield [
             "about",
@@ -333,7 +330,8 @@ class BackupJob:
                 size_bytes += sum(len(key) + len(state) for key, state in rows)
                 if size_bytes > PIECE_BYTES_MAX:
                     yield gathered
-                    gathered, size_bytes = [], 0
+                    gathered = []
+                    size_bytes = 0
         if gathered:
             yield gathered
 
@@ -348,10 +346,9 @@ class BackupJob:
 
     async def _persist(self, host: str, method: str, args: list[Any]) -> Any:
         """Read from a host's copy, and retry after a broken connection. The copy never changes."""
-        clock = self._runtime.clock
-        until = clock.monotonic() + MAX_WAIT_S
+        left = countdown(self._runtime.clock, MAX_WAIT_S)
         while True:
-            async with Backoff(PAUSE_S, gives_up=lambda _: clock.monotonic() > until):
+            async with Backoff(PAUSE_S, gives_up=lambda _: not left()):
                 return await self._ask(host, method, args)
 
     async def _conflicts(self, store: str) -> AsyncIterator[list[bytes]]:

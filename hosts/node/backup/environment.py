@@ -9,15 +9,13 @@ import secrets
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-from quorate.core.raft.journal import TABLES as LOG_TABLES
 from quorate.core.storage.engine import Engine
 from quorate.core.storage.folder import DATA_FILE, remove_tree, sync_folder
 from quorate.core.storage.generations import StateGenerations, copy_durably
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.permissions import FOLDER_MODE
-from quorate.core.storage.redo_engine import RedoEngine
 from quorate.core.system.clock import SystemClock
-from quorate.hosts.node.datadir.folder import LOG, LOG_FORMAT, STORES, UNFINISHED
+from quorate.hosts.node.datadir.folder import LOG, STORES, UNFINISHED, open_log
 
 
 class Disks:
@@ -65,12 +63,9 @@ class Disks:
 
     def require_commands(self, data: Path, version: int) -> None:
         """Make the releases without this command version refuse the closed data folder."""
-        log = RedoEngine(data / LOG, tables=LOG_TABLES, post=None, format_version=LOG_FORMAT)
-        try:
+        with open_log(data) as log:
             log.require_commands(version)
             log.commit_blocking()
-        finally:
-            log.close()
 
     def finish(self, data: Path) -> None:
         """Allow a host to start from the data folder."""

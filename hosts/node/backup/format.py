@@ -79,7 +79,8 @@ def parts_of(file: BinaryIO, size_bytes: int, name: str) -> Iterator[tuple[int, 
         CorruptStorage: The file is damaged, truncated or unfinished. The message gives the offset.
     """
     _read_preamble(file.read(len(PREAMBLE)), name)
-    before, at = _seal(PREAMBLE), len(PREAMBLE)
+    before = _seal(PREAMBLE)
+    at = len(PREAMBLE)
     while True:
         head = file.read(HEAD.size)
         if len(head) < HEAD.size:

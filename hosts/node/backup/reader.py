@@ -37,7 +37,7 @@ class BackupFile:
         """Create a reader. `name` is used in messages, and defaults to the path."""
         self.path = Path(checked_path(path, "the backup file"))
         self.name = name or str(path)
-        self._progress = progress
+        self._progress: Progress = progress or (lambda read_bytes, size_bytes: None)
         self.facts: dict[str, Any] = {}
         self.ending: dict[str, Any] = {}
         """The "end" part, with `applied` ({actor: sequence}) and `actors` ({actor: host})."""
@@ -63,18 +63,16 @@ class BackupFile:
                 size_bytes = file.seek(0, os.SEEK_END)
                 file.seek(0)
                 for at, part in parts_of(file, size_bytes, name):
-                    if self._progress is not None:
-                        self._progress(at, size_bytes)
+                    self._progress(at, size_bytes)
                     try:
-                        checked_at = self._check_part(part, name)
+                        checked_at = self._check_part(part)
                     except (TypeError, ValueError, KeyError, IndexError, AttributeError) as error:
                         raise damaged(name, at, f"its content is invalid: {error}") from error
                     if part[0] == "about":
-                        self._check_release(name)
+                        self._check_release()
                     elif checked_at is not None:
                         yield checked_at
-                if self._progress is not None:
-                    self._progress(size_bytes, size_bytes)
+                self._progress(size_bytes, size_bytes)
         except OSError as error:
             raise UsageError(f"the backup {name} cannot be read: {error.strerror}") from error
         self.info = self._info(size_bytes)
@@ -91,14 +89,16 @@ class BackupFile:
 
     # --- validating the parts ---------------------------------------------------------------------
 
-    def _check_part(self, part: Part, name: str) -> Part | None:
+    def _check_part(self, part: Part) -> Part | None:
         kind = part[0]
         if (kind == "about") == bool(self.facts):
             raise ValueError("the 'about' part must come first, and only once")
         if kind == "about":
             self.facts = {**part[1], "command_version": int(part[1]["command_version"])}
         elif kind == "failed":
-            raise Unavailable(f"the backup {name} was not finished: {part[1]}. Make another one")
+            raise Unavailable(
+                f"the backup {self.name} was not finished: {part[1]}. Make another one"
+            )
         elif kind == "end":
             self._end(part[1])
         elif kind == "store":
@@ -112,12 +112,12 @@ class BackupFile:
             return self._rows(kind, part[1], part[2])
         return None
 
-    def _check_release(self, name: str) -> None:
+    def _check_release(self) -> None:
         version = self.facts["command_version"]
         if version > COMMAND_VERSION:
             raise UsageError(
-                f"the backup {name} was made by a later release (commands of version {version}, "
-                f"this one knows {COMMAND_VERSION}): restore it with that release"
+                f"the backup {self.name} was made by a later release (commands of version "
+                f"{version}, this one knows {COMMAND_VERSION}): restore it with that release"
             )
 
     def _rows(self, kind: str, of: str, rows: list[Any]) -> Part:

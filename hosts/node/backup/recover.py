@@ -10,7 +10,7 @@ generation; the old one stays until the host starts, so the saved log can undo t
 from __future__ import annotations
 
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from secrets import token_hex
@@ -97,7 +97,7 @@ def _folder_of(data: Path, keep_host: str | None) -> Path:
     """Return the survivor's data folder, which is `data` or one of its subfolders."""
     if (data / LOG).is_dir():
         return data
-    inside = sorted(path.parent for path in data.glob(f"*/{LOG}")) if data.is_dir() else []
+    inside = sorted(path.parent for path in data.glob(f"*/{LOG}"))
     if not inside:
         raise WrongDataFolder(f"{data} is not the data folder of a host; nothing was changed")
     if keep_host is None:
@@ -131,11 +131,8 @@ def read_survivor(
 ) -> Survivor:
     """Read the data folder of the stopped `host`, whose `log` is open."""
     journal = Journal(log, folder_id=folder_id)
-    state = disks.open(_state_of(folder, journal), TABLES, STATE_FORMAT, {})
-    try:
+    with closing(disks.open(_state_of(folder, journal), TABLES, STATE_FORMAT, {})) as state:
         applied = Machine(StateStore(state, NO_LOOP, tables=TABLES)).applied_index
-    finally:
-        state.close()
     return Survivor(folder, host, log, journal, applied)
 
 
@@ -145,7 +142,8 @@ def _state_of(folder: Path, journal: Journal) -> Path:
 
 def plan_for(survivor: Survivor) -> Recovery:
     """Return what a recovery would do. Raises `UsageError`, `CorruptStorage`."""
-    journal, host = survivor.journal, survivor.host
+    journal = survivor.journal
+    host = survivor.host
     configuration = latest_configuration(journal)
     if not configuration.members:
         raise UsageError(

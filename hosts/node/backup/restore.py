@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing
 from functools import partial
 from itertools import chain, islice
 from pathlib import Path
@@ -54,7 +55,8 @@ class NewStores:
     def __init__(self, folders: Mapping[str, Path], cluster: str, disks: Disks) -> None:
         """Prepare to write into `folders`, the data folder of each host by ID."""
         self._folders = {host: folder / STORES / "state" for host, folder in folders.items()}
-        self._cluster, self._disks = cluster, disks
+        self._cluster = cluster
+        self._disks = disks
         self._placement = Placement(Ring.of(1, sorted(folders)))
         self._engines: list[Engine] = []
         self._states: list[NewStates] = []
@@ -267,8 +269,7 @@ class RestoreJob:
         self._revision_above = revision_above
         self._file = file
         self._hosts = hosts
-        self._open: list[Engine] = []
-        self._stores: NewStores | None = None
+        self._open = ExitStack()
 
     def run(self, *, paused: bool = False) -> None:
         for host in self._hosts:
@@ -278,7 +279,8 @@ class RestoreJob:
         head = list(islice(parts, 1))  # this reads the file's facts
         group = self._engine(first, TABLES, STATE_FORMAT, {})
         folders = {host.id: host.folder for host in self._hosts}
-        stores = self._stores = NewStores(folders, self._file.facts["cluster"], self._disks)
+        stores = NewStores(folders, self._file.facts["cluster"], self._disks)
+        self._open.callback(stores.close)
         for kind, of, rows in load_tables(group, chain(head, parts)):
             if kind == "store":
                 stores.begin(of, rows["replicas"])
@@ -286,7 +288,8 @@ class RestoreJob:
                 stores.take(rows)
             else:
                 stores.take_conflicts(rows)
-        machine, ending = self._go_on(group, paused), self._file.ending
+        machine = self._go_on(group, paused)
+        ending = self._file.ending
         stores.finish(ending["applied"], ending["actors"], bootstrap_entry.ring_of(machine))
         self.close()
         self._found(first, machine.applied_index, machine.applied_term)
@@ -301,16 +304,17 @@ class RestoreJob:
         self, folder: Path, tables: Iterable[str], version: int, identity: Mapping[str, str]
     ) -> Engine:
         identity = {"cluster": self._file.facts["cluster"], **identity}
-        engine = self._disks.open(folder, tables, version, identity)
-        self._open.append(engine)
-        return engine
+        return self._open.enter_context(
+            closing(self._disks.open(folder, tables, version, identity))
+        )
 
     def _go_on(self, engine: Engine, paused: bool) -> Machine:
         """Raise the revision and apply the new group's first entry."""
         store = StateStore(engine, NO_LOOP, tables=TABLES)
         machine = Machine(store)
         hosts = tuple(sorted(host.id for host in self._hosts))
-        known, made_at_s = machine.revision, self._file.facts["made_at"]
+        known = machine.revision
+        made_at_s = self._file.facts["made_at"]
         first = revisions.first_revision(known, made_at_s, self._disks.wall(), self._revision_above)
         machine.skip_revisions(known, first)
         bootstrap_entry.begin_new_group(machine, hosts, self._disks.fresh_session(), paused)
@@ -340,15 +344,13 @@ class RestoreJob:
 
     def close(self) -> None:
         """Close what is open; safe to call twice."""
-        if self._stores is not None:
-            self._stores.close()
-        while self._open:
-            self._open.pop().close()
+        self._open.close()
 
 
 def load_tables(engine: Engine, parts: Iterator[Part]) -> Iterator[Part]:
     """Write the tables, which come first in a backup, and return the remaining parts."""
-    unsaved_bytes, rest = 0, parts
+    unsaved_bytes = 0
+    rest = parts
     for part in parts:
         if part[0] != "table":
             rest = chain([part], parts)

@@ -12,6 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.core.errors import ConfigError
+from quorate.core.structures.type_guards import is_int
 
 REVISIONS_PER_S: Final = 1_000_000
 SKEW_MAX_S: Final = 3600.0
@@ -24,7 +25,7 @@ START_MAX_REVISIONS: Final = 1 << 52
 
 def check_above(above: object) -> None:
     """Raise `ConfigError` unless `above` is a valid value for `revision_above`."""
-    if type(above) is not int or not 0 <= above < START_MAX_REVISIONS:
+    if not is_int(above, 0, START_MAX_REVISIONS - 1):
         raise ConfigError(
             f"invalid revision_above (--revision-above) {above!r}: give the highest revision or "
             f"token that may be in use, from 0 to {START_MAX_REVISIONS - 1}"

@@ -44,7 +44,8 @@ def was_added_since(journal: Journal, about: PeerMetadata) -> bool:
     A host that was down while members were added must accept them. Otherwise it could neither
     follow such a member nor vote for it.
     """
-    ours, theirs = journal.configuration_at(journal.last_index)[0], about.get(MEMBER_AT)
+    ours = journal.configuration_at(journal.last_index)[0]
+    theirs = about.get(MEMBER_AT)
     return _is_same_group(journal, about) and isinstance(theirs, int) and theirs > ours
 
 
@@ -146,7 +147,8 @@ class OwnAddress:
 
     def moved_to(self, configuration: Configuration) -> str | None:
         """Return the new address to announce to the group, or None if there is none."""
-        own, member = self.address, configuration.get(self._host_id)
+        own = self.address
+        member = configuration.get(self._host_id)
         if member is None:
             if self._settings.join or not self._settings.peers:
                 self._remember(own)  # its addition or its own bootstrap supplies its address

@@ -89,7 +89,7 @@ def decide(
     held = [host for host, about in answers.items() if about is not None and not _is_empty(about)]
     if held:
         return Verdict(
-            f"{_and(held)} {_have(held)} a log of this cluster, and this data folder is empty: "
+            f"{_have(held)} a log of this cluster, and this data folder is empty: "
             "this host is re-added once a majority of the voters is available without it. If "
             "they are permanently lost, run `quorate recover` on a surviving folder. If this "
             "host is not a member, add it with `quorate member add`"
@@ -98,31 +98,29 @@ def decide(
     empty = {host: str(about["folder"]) for host, about in answers.items() if about is not None}
     if strangers := [host for host in missing if refusals.get(host) == Code.UNKNOWN]:
         return Verdict(
-            f"{_and(strangers)} {_have(strangers)} answered that this host is not a member. To "
+            f"{_have(strangers)} answered that this host is not a member. To "
             "join a running cluster, start this host with `--join ADDRESS`, the peer address of "
             "a member. For a new cluster, give all hosts the same `peers`"
         )
     if (refusing := [host for host in missing if refusals.get(host)]) and not ahead:
         return Verdict(
-            f"{_and(refusing)} {_have(refusing)} refused this host, and may hold this cluster's "
+            f"{_have(refusing)} refused this host, and may hold this cluster's "
             "data: check the addresses, `cluster`, and the certificates or the secret"
         )
     if missing and not ahead:
         return Verdict(
-            f"{_and(missing)} {_have(missing)} not answered, and may hold this cluster's data: a "
+            f"{_have(missing)} not answered, and may hold this cluster's data: a "
             "new group is bootstrapped only when all hosts in `peers` have answered and are "
             "empty. Start them, or bootstrap without them (found=True, --found) if you know that "
             "they have no data"
         )
     if len(missing) > len(answers) // 2:
         return Verdict(
-            f"{_and(missing)} {_have(missing)} not answered: without a majority of `peers` "
+            f"{_have(missing)} not answered: without a majority of `peers` "
             "nothing could be written. Start one of them, or list only the hosts that exist"
         )
     if missing and waited_s < AHEAD_AFTER_S:
-        return Verdict(
-            f"{_and(missing)} {_have(missing)} not answered; bootstrapping without them soon"
-        )
+        return Verdict(f"{_have(missing)} not answered; bootstrapping without them soon")
     may = [host for host in empty if not missing or (answers[host] or {}).get("found")]
     founder = min((me, *may))
     if founder != me:
@@ -134,12 +132,9 @@ def _is_empty(about: PeerMetadata) -> bool:
     return bool(about.get("empty")) and isinstance(about.get("folder"), str)
 
 
-def _and(hosts: list[str]) -> str:
-    return listed(sorted(hosts))
-
-
 def _have(hosts: list[str]) -> str:
-    return "has" if len(hosts) == 1 else "have"
+    """Return the subject and verb of a sentence, such as "a has" or "a and b have"."""
+    return f"{listed(sorted(hosts))} {'has' if len(hosts) == 1 else 'have'}"
 
 
 class Bootstrap:
@@ -163,7 +158,8 @@ class Bootstrap:
         if settings.found:
             folder.journal.set_found()
         self._quarantine = has_quarantined(folder.path)
-        self._clock, self._call_later = clock, call_later
+        self._clock = clock
+        self._call_later = call_later
         self._began = clock.monotonic()
         self._timer = NO_TIMER
         self._waits_for = ""
@@ -195,13 +191,16 @@ class Bootstrap:
         return latest_configuration(self._journal)
 
     @property
+    def _is_new(self) -> bool:
+        return not self._configuration.members and not self._quarantine
+
+    @property
     def ticket(self) -> str:
         """This host's ticket while it asks to be added, or "".
 
         Only a new folder and one that has left by itself have a ticket.
         """
-        is_new = not self._configuration.members and not self._quarantine
-        if is_new and isinstance(self._settings.join, str):
+        if self._is_new and isinstance(self._settings.join, str):
             return self._journal.folder_id
         return self._journal.ticket
 
@@ -218,7 +217,7 @@ class Bootstrap:
         fields: dict[str, str | int] = {
             "folder": self._journal.folder_id,
             "group": self._journal.group,
-            "empty": int(not self._configuration.members and not self._quarantine),
+            "empty": int(self._is_new),
         }
         # Only a voter has its folder recorded, and a host that was merely added has none.
         if (member := self._configuration.get(peer)) is None or not member.folder:
@@ -230,7 +229,8 @@ class Bootstrap:
 
         Hosts of different groups reject each other.
         """
-        own, theirs = self._journal.group, about.get("group")
+        own = self._journal.group
+        theirs = about.get("group")
         if not own or not theirs or own == theirs:
             return ""
         if isinstance(inherited := about.get(VOTER), int):
@@ -306,9 +306,8 @@ class Bootstrap:
         """
         if self._driver is None or self._driver.node.leader is not None:
             return None
-        journal = self._journal
         copies = set(self._driver.node.elections.peers_in_doubt)
-        if journal.doubt:
+        if self._journal.doubt:
             copies.add(self._host_id)
         configuration = self._configuration
         away, lost = self._missing_voters()
@@ -385,7 +384,8 @@ class Bootstrap:
 
         `peers` includes this host. `problem` explains why the list may be incomplete.
         """
-        self._peers, self._unfound = peers, problem
+        self._peers = peers
+        self._unfound = problem
 
     def _evaluate(self) -> None:
         """Re-evaluate the situation, and create the group if it is time."""
@@ -420,17 +420,19 @@ class Bootstrap:
                 "its state diverged from the other hosts' and was quarantined: it is re-added "
                 "once a majority of the voters is available without it"
             )
-        name, wanted = self._settings.peers_name, self._settings.founders
+        name = self._settings.peers_name
+        wanted = self._settings.founders
         unsure = self._unfound and not self._settings.found
         if name is not None and (len(self._peers) != wanted or unsure):
             return Verdict(
-                f"the name {name} leads to {_and(list(self._peers))}"
+                f"the name {name} leads to {listed(sorted(self._peers))}"
                 f"{f' ({self._unfound})' if self._unfound else ''}: a new group is created by "
                 f"exactly {wanted} hosts (`founders`) when all addresses answer; to join a "
                 f"running one, use `quorate member add {self._host_id} ADDRESS`"
             )
         answers = {host: self._about(host) for host in self._peers if host != self._host_id}
-        folder, ahead = self._journal.folder_id, self._settings.found
+        folder = self._journal.folder_id
+        ahead = self._settings.found
         if not self._settings.peers and not ahead:
             if waited_s < LISTEN_S and address.parse(self._settings.listen)[1]:
                 return Verdict("it is about to create a cluster, unless one already has this host")

@@ -20,7 +20,8 @@ class CopiedFolderCheck:
         host_log: HostLog,
         call_later: Callable[[float, Callable[[], None]], Timer],
     ) -> None:
-        self._bootstrap, self._host_log = bootstrap, host_log
+        self._bootstrap = bootstrap
+        self._host_log = host_log
         self._call_later = call_later
         self._timer = NO_TIMER
         self._logged: str | None = None

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.consistency.store.catalog import NAMESPACE
-from quorate.core.coordination.kv import record_of
+from quorate.consistency.store.catalog import NAMESPACE, stored_value
 from quorate.core.machine.machine import Machine
 
 PAUSED_KEY = "paused"
@@ -17,5 +16,4 @@ def is_paused(machine: Machine) -> bool:
 
 def last_backup_s(machine: Machine) -> float:
     """Return the Unix time of the last complete backup, or 0."""
-    row = machine.kv_get(BACKUP_KEY, NAMESPACE)
-    return 0.0 if row is None else record_of(row).value
+    return stored_value(machine, BACKUP_KEY) or 0.0

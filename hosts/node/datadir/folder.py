@@ -142,7 +142,8 @@ class DataFolder:
                 call_later=loop.call_later,
                 faults=faults,
             ).open_state(self.journal.generation, cast(Scheduler, loop))
-            self.journal.on_add, self._guarded_up_to = self._guard_entry, GUARDED_VERSION - 1
+            self.journal.on_add = self._guard_entry
+            self._guarded_up_to = GUARDED_VERSION - 1
             self.guard_state()
             rewrite_at_start(self.log.lmdb, self.state.store.engine)
         except BaseException:
@@ -156,7 +157,8 @@ class DataFolder:
 
     def _require_stores(self) -> None:
         """Raise `CorruptStorage` if the stores were used, and one of their databases is gone."""
-        journal, path = self.journal, self.path
+        journal = self.journal
+        path = self.path
         # Earlier releases left no marker. A restored folder has no entries, and no stores' log yet.
         has_run = journal.last_index > journal.base_index and not (path / UNUSED).exists()
         if (path / USED).exists() or (has_run and has_definitions(self.state.machine)):
@@ -230,7 +232,8 @@ class DataFolder:
         Raises:
             StorageFull, Overloaded: The snapshot cannot be made now.
         """
-        state, journal = self.state, self.journal
+        state = self.state
+        journal = self.journal
         await completion(state.flush)
         await completion(lambda done: state.export(lambda i: journal.configuration_at(i)[1], done))
         latest = state.latest()

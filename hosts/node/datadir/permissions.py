@@ -17,8 +17,17 @@ from quorate.hosts.settings.config import Settings
 log = logging.getLogger("quorate.private")
 
 OURS: Final = (
-    *("log", "state", "snapshots", "stores", "stores-used", "address"),
-    *("copies", "set-aside", "DIVERGED", "before-recovery", "restoring"),
+    "log",
+    "state",
+    "snapshots",
+    "stores",
+    "stores-used",
+    "address",
+    "copies",
+    "set-aside",
+    "DIVERGED",
+    "before-recovery",
+    "restoring",
 )
 """Patterns for everything that a host creates in its folder."""
 

@@ -59,7 +59,8 @@ class Compactor:
                 await self._rewriting
 
     async def _run(self) -> None:
-        error_log, checks = self._claims.group.error_log, Counter[str]()
+        error_log = self._claims.group.error_log
+        checks = Counter[str]()
         while True:
             await asyncio.sleep(URGENT_CHECK_EVERY_S if self._reserve.is_near else CHECK_EVERY_S)
             try:

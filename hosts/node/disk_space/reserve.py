@@ -85,7 +85,8 @@ class DiskReserve:
         """Measure the disk, tell the other members if it is low, and renew the quota."""
         if (raft := self._raft) is None:
             return
-        group, was_low = self.group, self.headroom_bytes < math.inf
+        group = self.group
+        was_low = self.headroom_bytes < math.inf
         with suppress(OSError, QuorateError):  # a failing disk is reported by its next write
             self._measure()
         if is_low := was_low or self.headroom_bytes < math.inf:
@@ -127,7 +128,8 @@ class DiskReserve:
             self.stores.replica.log.room_bytes = kept_bytes
 
     def _set_quota(self, raft: RaftDriver) -> None:
-        group, now = self.group, self.group.clock.monotonic()
+        group = self.group
+        now = self.group.clock.monotonic()
         self._reports = {peer: report for peer, report in self._reports.items() if report[1] > now}
         known = {peer: report[0] for peer, report in self._reports.items()}
         known[group.host_id] = self.headroom_bytes

@@ -110,7 +110,8 @@ class DiskUsage:
 
     def statistics(self) -> dict[str, Any]:
         """Return the bytes by file, and by what they hold. This does not scan."""
-        files, owners = self.files(), Counter[Owner]()
+        files = self.files()
+        owners = Counter[Owner]()
         for owner, size_bytes in self._live_sizes(files):
             owners[owner] += size_bytes
         features = Counter(dict.fromkeys(FEATURES, 0))
@@ -152,7 +153,8 @@ class DiskUsage:
         while file and (page := file.scan(table, start, limit=PAGE_RECORDS, bytes_max=PAGE_BYTES)):
             for key, value in page:
                 shares[owner_of(key)] += len(key) + len(value)
-            start, unfinished = page[-1][0] + b"\0", owner_of(page[-1][0])
+            start = page[-1][0] + b"\0"
+            unfinished = owner_of(page[-1][0])
             # Keys are ordered by namespace, so the sizes of all the others are final.
             for owner, _ in shares.most_common()[2 * NAMESPACES_MAX :]:
                 if owner[1] and owner != unfinished:

@@ -88,16 +88,13 @@ class AgentEngine:
         self.parts.placement.start()
         if isinstance(self._group.clock, SystemClock):  # not in virtual time
             self._watchdog = Watchdog.of(self._context.loop, self.now)
-            self._watchdog.listen(self._on_blocked)
+            self._watchdog.listen(self.tell_blocked)
         self._on_beat()
         for path in classes:
             if path == ANY:
                 self.facade.register_any()
             else:
                 self.facade.register(path)
-
-    def _on_blocked(self, blocked: LoopStall) -> None:
-        self.tell_blocked(blocked)
 
     def _on_class(self) -> None:
         """After a class was registered, join the hosts that run agents or publish the new class."""
@@ -118,7 +115,8 @@ class AgentEngine:
     def _on_beat(self) -> None:
         if self._stopped:
             return
-        parts, now = self.parts, self.now()
+        parts = self.parts
+        now = self.now()
         self._beats += 1
         if not parts.lease.valid():
             parts.lease.on_leader()
@@ -169,7 +167,8 @@ class AgentEngine:
             self._dispatch(effects, is_watched)
 
     def _dispatch(self, effects: WriteBatch, is_watched: bool) -> None:
-        parts, leases = self.parts, effects.lease_changes
+        parts = self.parts
+        leases = effects.lease_changes
         if leases:
             gone = [lease for lease, ttl_ms, _ in leases if ttl_ms == 0]
             if gone:
@@ -246,7 +245,8 @@ class AgentEngine:
 
     def on_snapshot_installed(self) -> None:
         """Reconcile all components with the new state, after a snapshot skipped log entries."""
-        parts, machine = self.parts, self._group.machine
+        parts = self.parts
+        machine = self._group.machine
         parts.run_index.stop()
         parts.directory.on_everything_changed()
         parts.hosts.refresh()
@@ -338,7 +338,7 @@ class AgentEngine:
         self._beat.cancel()
         self._check_timer.cancel()
         if self._watchdog is not None:
-            self._watchdog.unlisten(self._on_blocked)
+            self._watchdog.unlisten(self.tell_blocked)
         for part in (
             parts.reminders,
             parts.durable_messages,
@@ -359,7 +359,10 @@ class AgentEngine:
             parts.activations.crashes,
             parts.code_search,
             parts.drain,
-            *(parts.states, parts.migration, parts.migration_target, parts.anonymous),
+            parts.states,
+            parts.migration,
+            parts.migration_target,
+            parts.anonymous,
         ):
             part.stop()
 
@@ -398,10 +401,18 @@ class AgentEngine:
             parts.drain,
             parts.placement,
             parts.activations.crashes,
-            *(parts.local_runs, parts.run_collector, parts.schedules, parts.revival),
+            parts.local_runs,
+            parts.run_collector,
+            parts.schedules,
+            parts.revival,
             parts.job_outbox,
-            *(parts.orphaned_runs, parts.run_purger, parts.admissions),
-            *(parts.restarts, parts.ownership, parts.states, parts.durable_messages),
+            parts.orphaned_runs,
+            parts.run_purger,
+            parts.admissions,
+            parts.restarts,
+            parts.ownership,
+            parts.states,
+            parts.durable_messages,
         ):
             await part.wait_stopped()
 

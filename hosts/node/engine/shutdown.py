@@ -54,7 +54,8 @@ class AgentShutdown:
             timeout_s: How long running work may take.
             handlers: Ends when the host's clients, jobs and topic handlers have finished.
         """
-        departure, self._is_running = self._departure, True
+        departure = self._departure
+        self._is_running = True
         until = self._now() + min(timeout_s, departure.left_s)
         if self._early_move is not None:
             await asyncio.wait([self._early_move])

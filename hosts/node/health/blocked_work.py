@@ -63,7 +63,8 @@ class BlockedWork:
         return self._found
 
     def _suspended(self) -> dict[str, Any]:
-        machine, wanted = self._group.machine, Filter(("suspended",))
+        machine = self._group.machine
+        wanted = Filter(("suspended",))
         ids = map(id_of, self._index.following(wanted, "", newest=False)[:EXAMPLE_RUNS_MAX])
         records = filter(None, (machine.kv_get(id_, RUNS) for id_ in ids))
         return {

@@ -177,7 +177,8 @@ class ClientRegistry:
         return list(islice(self._each_consumer(queues), ROWS_MAX))
 
     def _each_consumer(self, queues: list[str] | None) -> Iterator[Row]:
-        wanted, own = set(queues or ()), self._runtime.queues.workers.consumers
+        wanted = set(queues or ())
+        own = self._runtime.queues.workers.consumers
         sources: list[tuple[str, str, int, list[Consumer], float | None]] = [
             ("host", self._runtime.host_id, own.process, own.consumers(), None),
             ("http", "", 0, self.over_http.consumers(), None),

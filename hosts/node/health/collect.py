@@ -65,7 +65,8 @@ class HealthCollector:
 
     async def find(self, timeout_s: float, *, details: bool) -> Findings:
         """Collect the reports that arrive within the timeout. Raises `Stopped`."""
-        me, round_s = self._runtime.host_id, timeout_s * ROUND_RATIO
+        me = self._runtime.host_id
+        round_s = timeout_s * ROUND_RATIO
         own = self._report(details, ended=("stopping", "stopped"))
         found = Findings(me, {me: own})
         if own["in_service"]:

@@ -34,7 +34,8 @@ TIMEOUT_S: Final = 5.0
 
 async def monitor_damage(runtime: Runtime, survey: HealthCollector, members: Members) -> None:
     """Verify the files and act on damage, until the task is cancelled or the host has failed."""
-    state, submitter = runtime.folder.state, runtime.group.submitter
+    state = runtime.folder.state
+    submitter = runtime.group.submitter
     submitter.check = partial(_read_keys, state.machine)
     verifier = start_task(runtime.loop, _verify_files(runtime), name="verify files")
     try:

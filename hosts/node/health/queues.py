@@ -69,12 +69,15 @@ class QueueActivity:
         return stages if is_old else set()
 
     def _describe(self, names: list[str], consumers: list[Row], silent: list[str]) -> list[Row]:
-        stored, running = self.group.machine.jobs, self._running()
-        by_queue, found = defaultdict[str, list[Row]](list), list[Row]()
+        stored = self.group.machine.jobs
+        running = self._running()
+        by_queue = defaultdict[str, list[Row]](list)
+        found = list[Row]()
         for one in consumers:
             by_queue[one["queue"]].append(one)
         for name in names:
-            ready, workers = stored.ready(name), _workers(by_queue[name], running[name])
+            ready = stored.ready(name)
+            workers = _workers(by_queue[name], running[name])
             served = {one["stage"] for one in by_queue[name]}
             # A host that did not answer may have the worker.
             stages = () if silent else self._unattended_stages(name, running[name]) - served

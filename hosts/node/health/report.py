@@ -16,6 +16,7 @@ from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.core.machine.limits import REQUESTS_BYTES_MAX
 from quorate.core.raft.slow_member import SLOW_DISK
+from quorate.core.values.value_checks import writable
 from quorate.core.wire.handshake import Code
 from quorate.hosts.agents.model.context import Probe
 from quorate.hosts.node.disk_space.reserve import AMPLE_BYTES
@@ -85,7 +86,7 @@ def _eviction(runtime: Runtime) -> dict[str, Any] | None:
 def _store_owners(runtime: Runtime) -> list[str]:
     """Return the hosts that own keys of stores, or that did before the move in progress."""
     ring = runtime.stores.replica.ring if runtime.stores.is_open else None
-    return [] if ring is None else sorted({*ring.hosts, *(ring.before or ())})
+    return [] if ring is None else sorted(ring.holders)
 
 
 def _disk_contents(runtime: Runtime) -> str:
@@ -158,7 +159,8 @@ class DetailCollector:
         now = self._runtime.clock.monotonic()
         if (age_s := now - self._probed_at) >= LOAD_KEPT_S:
             self._probe = self._probe or self._runtime.dependencies.make_probe()
-            reading, self._probed_at = self._probe(), now
+            reading = self._probe()
+            self._probed_at = now
             cpu = max(reading.cpu_machine, reading.cpu_process) if age_s < LOAD_STALE_S else None
             self._load = {"cpu": cpu, "memory": reading.memory}
         return self._load
@@ -202,7 +204,7 @@ def _store_moves(runtime: Runtime) -> dict[str, Any] | None:
 
 def _sendable(text: str) -> str:
     """Truncate a program's error text, and escape what UTF-8 cannot encode."""
-    return text[:TEXT_CHARS_MAX].encode(errors="backslashreplace").decode()
+    return writable(text[:TEXT_CHARS_MAX])
 
 
 # --------------------------------------------------------------------------------------------------

@@ -16,8 +16,10 @@ from quorate.hosts.node.runtime.runtime import Runtime
 
 def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, Any]:
     """Return the Raft status and the members as plain values."""
-    group, machine = runtime.group, runtime.folder.state.machine
-    node, journal = runtime.raft.node, runtime.raft.journal
+    group = runtime.group
+    machine = runtime.folder.state.machine
+    node = runtime.raft.node
+    journal = runtime.raft.journal
     is_removed = group.is_removed()
     is_behind = not group.leads and machine.applied_index < node.follower.catch_up_index
     upgrade_waits_for = None if is_removed else group.versions.why_not(COMMAND_VERSION)
@@ -70,7 +72,8 @@ def _leaving(phase: Phase) -> str | None:
 
 
 def _member(runtime: Runtime, member: Member) -> dict[str, Any]:
-    own, raft = member.id == runtime.host_id, runtime.raft
+    own = member.id == runtime.host_id
+    raft = runtime.raft
     rtt_s = None if own else runtime.mesh.rtt(member.id)
     progress: Any = raft.node.leadership.progress.get(member.id) if runtime.group.leads else None
     return {

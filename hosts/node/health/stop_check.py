@@ -31,7 +31,8 @@ async def ok_to_stop(
 
 
 def _of_voters(found: Findings, host: str) -> list[DetectedProblem]:
-    others, needed = set(found.voters) - {host}, len(found.voters) // 2 + 1
+    others = set(found.voters) - {host}
+    needed = len(found.voters) // 2 + 1
     able = {one for one in others if is_caught_up(found, one)}
     # The next leader needs its own links to a majority.
     linked = max((sum(_are_linked(found, a, b) for b in able) for a in able), default=0)

@@ -67,7 +67,8 @@ class HostLog:
     def _write(self, event: Event) -> None:
         self._number += 1
         self._events.append({"number": self._number, **event})
-        level, fields = LEVELS[event["level"]], {"quorate_event": event}
+        level = LEVELS[event["level"]]
+        fields = {"quorate_event": event}
         log.log(level, "host %s: %s", self._host_id, event["text"], extra=fields)
 
     def close(self) -> None:

@@ -42,7 +42,8 @@ class Reporter:
     def __init__(
         self, host_id: str, host_log: HostLog, now: Callable[[], float], departure: Departure
     ) -> None:
-        self._host_id, self._now = host_id, now
+        self._host_id = host_id
+        self._now = now
         self._departure = departure
         self._host_log = host_log
         self._tell = host_log.tell
@@ -108,7 +109,8 @@ class Reporter:
             self._tell("leader.lost", text, leader=former, term=term)
 
     def on_configuration(self, configuration: Configuration) -> None:
-        were, now = self._members, {member.id: member for member in configuration.members}
+        were = self._members
+        now = {member.id: member for member in configuration.members}
         if not were:  # a joining host first replays old membership changes
             if self._host_id in now:
                 self._members = now
@@ -172,7 +174,8 @@ class Reporter:
         # The others may be stopping too, or reject this host.
         if self._departure.phase >= Phase.HANDING_OVER or self._is_removed:
             return
-        status, level = event.status, "warning" if self._was_led else "info"
+        status = event.status
+        level = "warning" if self._was_led else "info"
         for peer in event.peers:
             if event.kind == "healed":
                 self._tell("hosts.up", f"host {peer} is reachable again", peer=peer)

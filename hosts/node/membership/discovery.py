@@ -21,7 +21,8 @@ HOSTS_MAX: Final = 64
 
 async def discover(runtime: Runtime, name: str) -> None:
     """Resolve `name` ("name:port") with backoff, for as long as the host runs."""
-    resolver, pause_s = Resolver(), CHECK_S
+    resolver = Resolver()
+    pause_s = CHECK_S
     try:
         while True:
             if _misses_somebody(runtime):

@@ -26,7 +26,8 @@ REQUESTS_MAX: Final = 64
 
 async def ask_to_join(runtime: Runtime) -> None:
     """Dial the host at the `join` address for as long as this host has a ticket."""
-    bootstrap, address = runtime.bootstrap, runtime.settings.join
+    bootstrap = runtime.bootstrap
+    address = runtime.settings.join
     while bootstrap.ticket:
         if runtime.host_id in runtime.configuration and runtime.group.leader is not None:
             with runtime.group.error_log.attempt("the confirmation that this host is a member"):
@@ -64,7 +65,8 @@ class JoinRequests:
 
     def on_ticket(self, peer: str, about: PeerMetadata) -> Refusal:
         """Begin to add a host, and return the refusal of its present connection."""
-        runtime, problem = self._runtime, self._problems.pop(peer, "")
+        runtime = self._runtime
+        problem = self._problems.pop(peer, "")
         if ADDRESS not in about:
             problem = "it listens on all interfaces: set `advertise` to the address for its peers"
         elif not runtime.configuration.members or runtime.group.is_removed():
@@ -77,7 +79,8 @@ class JoinRequests:
         return Refusal(Code.BUSY, f"host {peer!r} is being added")
 
     async def _forward(self, peer: str, about: PeerMetadata) -> None:
-        group, request = self._runtime.group, [peer, about[ADDRESS], about[TICKET]]
+        group = self._runtime.group
+        request = [peer, about[ADDRESS], about[TICKET]]
         try:
             await ask_leader(group, JOIN, request, JOIN_TIMEOUT_S, group.check_running)
         except QuorateError as error:

@@ -58,7 +58,8 @@ async def leave_cluster(runtime: Runtime, members: Members) -> None:
 
 
 async def _leave(runtime: Runtime, timeout_s: float) -> None:
-    journal, left = runtime.folder.journal, countdown(runtime.clock, timeout_s)
+    journal = runtime.folder.journal
+    left = countdown(runtime.clock, timeout_s)
     earlier_ticket = journal.ticket
     ticket = runtime.dependencies.fresh_bytes(TICKET_BYTES).hex()
     try:  # The cluster has the ticket first, so that an operator's removal can revoke it.

@@ -77,7 +77,9 @@ class Members(PublicApi):
         self._runtime = runtime
         self._group = runtime.group
         self._me = runtime.host_id
-        self._check, self._wait_until = check, wait_until
+        self._kv = KV(runtime.group, NAMESPACE)
+        self._check = check
+        self._wait_until = wait_until
         self._moved: dict[str, str] = {}
         """New addresses that members reported to this host, to be forwarded to the leader."""
         self.keys = HandOver(runtime)
@@ -85,10 +87,10 @@ class Members(PublicApi):
         self.work = WorkHandOver(runtime, self.clients.stay)
         self.voters = Voters(runtime)
         runtime.on_ticket = JoinRequests(runtime).on_ticket
-        runtime.group.versions.on_rejected = runtime.changes.notify
-        runtime.group.requests.handle(CHANGE, self._on_change)
-        runtime.group.requests.handle(CHECK_REMOVAL, self._on_check_removal)
-        runtime.group.requests.handle(TRANSFER, self._on_transfer)
+        self._group.versions.on_rejected = runtime.changes.notify
+        self._group.requests.handle(CHANGE, self._on_change)
+        self._group.requests.handle(CHECK_REMOVAL, self._on_check_removal)
+        self._group.requests.handle(TRANSFER, self._on_transfer)
 
     def list(self) -> list[Member]:
         """List the members, without contacting other hosts.
@@ -149,7 +151,8 @@ class Members(PublicApi):
         """
         check_host_id(host_id)
         check_dialled(address)
-        once, thing = self._group.once, f"member\0{host_id}\0add"
+        once = self._group.once
+        thing = f"member\0{host_id}\0add"
 
         async def attempt(left_s: float) -> Member:
             left = loop_countdown(left_s)
@@ -284,8 +287,7 @@ class Members(PublicApi):
                         await self._transfer(None, min(TRANSFER_TIMEOUT_S, left() / 2))
             if leaving := self.voters.stored(LEAVING + host_id):
                 record = {**leaving, "removed": True}
-                kv = KV(self._group, NAMESPACE)
-                await kv.put(LEAVING + host_id, record, timeout=max(RETRY_S, left()))
+                await self._kv.put(LEAVING + host_id, record, timeout=max(RETRY_S, left()))
             await self._change(Change("remove", host_id, force=force), left())
         except QuorateError:
             self.work.after_failed_removal(host_id)
@@ -411,7 +413,7 @@ class Members(PublicApi):
                 f"{silent_s!r}"
             )
         rule = [count, float(silent_s) if count else 0.0]
-        await KV(self._group, NAMESPACE).put(RULE_KEY, rule, **change)
+        await self._kv.put(RULE_KEY, rule, **change)
 
     async def replace(
         self, old: str, new: str, address: str, **change: Unpack[WriteKeywords]
@@ -443,7 +445,8 @@ class Members(PublicApi):
                 f"host {old!r} cannot replace itself: start it with an empty data folder, and "
                 "change its address with `quorate member address` if necessary"
             )
-        timeout, retry = change.get("timeout"), change.get("retry")
+        timeout = change.get("timeout")
+        retry = change.get("retry")
         await self._again(partial(self._group.read_point, "linearizable"), {**change})
         marker = REPLACED_BY + new
         if self.voters.stored(marker) != old:
@@ -451,7 +454,7 @@ class Members(PublicApi):
 
         async def remove_old() -> None:
             with suppress(StorageFull):  # a repeated call then raises `NotFound`
-                await KV(self._group, NAMESPACE).put(marker, old, timeout=timeout, retry=retry)
+                await self._kv.put(marker, old, timeout=timeout, retry=retry)
             await self.remove(old, **change)
 
         with OutcomeTracker() as outcome:
@@ -494,7 +497,8 @@ class Members(PublicApi):
             MembershipRefused: The leadership cannot be transferred to that host now.
             Unavailable: There is no leader, or the transfer was not confirmed in time.
         """
-        group, term = self._group, 0
+        group = self._group
+        term = 0
 
         async def attempt(left_s: float) -> str:
             nonlocal term
@@ -533,7 +537,8 @@ class Members(PublicApi):
         what = f"host {host_id!r} has not become a {role} yet; it will once it has caught up"
         if role == "voter":
             what += f". {address_hint(host_id)}"
-        left, node = loop_countdown(timeout_s), self._runtime.raft.node
+        left = loop_countdown(timeout_s)
+        node = self._runtime.raft.node
         while True:
             member = await self._seen(found, left(), what)
             # The role is visible from the moment when the leader appends it, and may yet be lost.

@@ -42,27 +42,30 @@ async def find_shortage(
     runtime.stores.refresh()
     if not runtime.stores.is_open or not runtime.stores.replica.stores():
         return None
-    replica, now = runtime.stores.replica, runtime.clock.monotonic
+    replica = runtime.stores.replica
+    now = runtime.clock.monotonic
     began = now()
     replica.probe()
     # Fixed at the first answer, because the others never catch up with a host under load.
     heads = replica.announcements.heads() if host == runtime.host_id else None
     held = dict(_held_by(runtime, host))
-    last_progress, idle_polls = None, 0
+    last_progress = None
+    idle_polls = 0
     while True:
         if heads is None:
             heads = replica.freshness.heads([host], began)
-        needed, ring = joined(held, heads or {}), replica.ring
+        needed = joined(held, heads or {})
+        ring = replica.ring
         up = set(filter(runtime.is_linked, others))
         lags = {peer: _lag(_held_by(runtime, peer), needed) for peer in up}
         uncovered = _stores_without_owner(runtime, {peer for peer in up if not lags[peer]})
-        is_moving = ring is None or ring.before is not None or not up <= set(ring.hosts)
+        is_moving = ring is None or ring.is_moving or not up <= set(ring.hosts)
         if not uncovered and heads is not None:
             return None
         can_move = is_moving and runtime.group.quorum_reachable
         may_answer = heads is None and runtime.mesh.is_up(host)
         can_improve = not uncovered or may_answer or any(lags.values()) or can_move
-        progress = (ring, lags, runtime.stores.exchange.states_served)
+        progress = (ring, lags, runtime.stores.parts.exchange.states_served)
         last_progress, idle_polls = progress, (idle_polls + 1 if progress == last_progress else 0)
         # Polls are counted, so that a stall of this host's event loop is not blamed on the others.
         is_over = idle_polls * POLL_S >= IDLE_MAX_S or now() - began >= timeout_s
@@ -132,7 +135,8 @@ def _stores_without_owner(runtime: Runtime, hosts: set[str]) -> list[str]:
 
     During a move, only the former owners are known to have all keys.
     """
-    stores, placement = runtime.stores.replica.stores(), runtime.stores.replica.placement
+    stores = runtime.stores.replica.stores()
+    placement = runtime.stores.replica.placement
     uncovered = {
         replicas
         for replicas in set(stores.values())

@@ -48,10 +48,12 @@ async def wait_for_share(runtime: Runtime, host_id: str, timeout_s: float) -> No
 
     Until then, the keys and the state of agents depend on their former owners.
     """
-    stores, left = runtime.stores, countdown(runtime.clock, timeout_s)
+    stores = runtime.stores
+    left = countdown(runtime.clock, timeout_s)
     stores.refresh()
     while stores.is_open and left():
-        ring, others = stores.replica.ring, runtime.configuration.ids - {runtime.host_id}
+        ring = stores.replica.ring
+        others = runtime.configuration.ids - {runtime.host_id}
         has_moved = ring is not None and ring.before is None and host_id in ring.hosts
         if has_moved or not all(map(runtime.mesh.is_up, others)):  # a move waits for every member
             return
@@ -78,7 +80,8 @@ class HandOver:
         Raises:
             Timeout: The keys were not handed over in time. The host keeps them.
         """
-        runtime, stores = self._runtime, self._runtime.stores
+        runtime = self._runtime
+        stores = self._runtime.stores
         stores.refresh()
         if not stores.is_open or not stores.rebalancer.depends_on(host_id):
             return

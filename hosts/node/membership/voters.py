@@ -17,7 +17,8 @@ from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from typing import Any, Final
 
-from quorate.core.coordination.kv import KV, record_of
+from quorate.consistency.store.catalog import stored_value
+from quorate.core.coordination.kv import KV
 from quorate.core.errors import MembershipRefused, NotCommitted
 from quorate.core.group.command_versions import NAMESPACE
 from quorate.core.group.rpc import Reply, answer
@@ -50,8 +51,7 @@ class Voters:
 
     def stored(self, key: str) -> Any:
         """Return a record about the members from this host's copy of the state, or None."""
-        row = self._group.machine.kv_get(key, NAMESPACE)
-        return None if row is None else record_of(row).value
+        return stored_value(self._group.machine, key)
 
     @property
     def rule(self) -> tuple[int, float]:

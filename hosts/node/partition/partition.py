@@ -232,7 +232,8 @@ class Partition(PublicApi):
         """Check the connections now, and schedule the next check."""
         if self._stopped:
             return
-        now, wall = self._clock.monotonic(), self._clock.wall()
+        now = self._clock.monotonic()
+        wall = self._clock.wall()
         events = self._view.observe(self._read_links(), now, wall)
         self._plan(calm=self._view.is_calm and not events and not self.open_reports)
         for event in events:
@@ -284,17 +285,14 @@ class Partition(PublicApi):
 
     def _interrupt(self, event: PartitionEvent, now: float) -> None:
         for report in self.open_reports:
-            again = report.pending & set(event.peers)
-            if again:
-                names = ", ".join(sorted(again))
+            if names := ", ".join(sorted(report.pending.intersection(event.peers))):
                 report.interrupt(
                     f"{names} became unreachable again: the next report continues this one", now
                 )
 
     def _follow_reports(self, now: float) -> bool:
         """Update the open reports, and return whether any was closed."""
-        running = self.open_reports
-        if not running:
+        if not (running := self.open_reports):
             return False
         self._put_in(running)
         for report in running:
@@ -333,7 +331,8 @@ class Partition(PublicApi):
             side = self._apart.get(peer)
             if side is None:
                 continue
-            went, came = side.went(highs), side.came(highs)
+            went = side.went(highs)
+            came = side.came(highs)
             report.on_key(peer, place, sent=went, received=came)
             if not (went and came):
                 continue

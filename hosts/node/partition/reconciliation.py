@@ -47,7 +47,7 @@ class Diverged(NamedTuple):
     def to_json(self) -> dict[str, Any]:
         return {
             **self._asdict(),
-            "winner": None if self.winner is None else self.winner._asdict(),
+            "winner": self.winner and self.winner._asdict(),
             "losers": [loser._asdict() for loser in self.losers],
         }
 
@@ -143,7 +143,8 @@ class Reconciliation:
 
     def _close(self, outcome: Outcome, why: str, now: float) -> None:
         self._counted.clear()
-        self.outcome, self.why = outcome, why
+        self.outcome = outcome
+        self.why = why
         self._took_s = now - self.began_at
 
     def to_json(self, now: float) -> dict[str, Any]:

@@ -11,10 +11,9 @@ from typing import Any, cast
 from quorate.consistency.merkle import initiator
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.states import RegisterEntry, RegisterState, joined
+from quorate.consistency.store.conflicts import decoded_or_raw
 from quorate.consistency.store.key_versions import version_of
-from quorate.core.errors import UsageError
 from quorate.core.system.clock import Scheduler
-from quorate.core.values import codec
 from quorate.hosts.api.partition_view import Links, links_of
 from quorate.hosts.node.partition.partition import Partition
 from quorate.hosts.node.partition.reconciliation import Diverged, Version
@@ -60,7 +59,7 @@ class PartitionStores:
                 conflict.key,
                 conflict.resolver,
                 conflict.reason,
-                None if winner is None else self._version(winner),
+                winner and self._version(winner),
                 tuple(map(self._version, conflict.losers)),
             )
         )
@@ -71,7 +70,7 @@ class PartitionStores:
     def _version(self, entry: RegisterEntry) -> Version:
         hosts = self._stores.replica.actors
         host = hosts.get(entry.actor, f"actor {entry.actor}")
-        return Version(host, entry.actor, entry.seq, entry.stamp >> 16, shown(entry.value))
+        return Version(host, entry.actor, entry.seq, entry.stamp >> 16, decoded_or_raw(entry.value))
 
     # --- queries to the stores --------------------------------------------------------------------
 
@@ -93,7 +92,8 @@ class PartitionStores:
         if not self._stores.is_open:
             return {}
         self._probe()
-        replica, now = self._stores.replica, self._host.clock.monotonic()
+        replica = self._stores.replica
+        now = self._host.clock.monotonic()
         found: dict[str, dict[str, Any]] = {}
         for peer in replica.others():
             age_s = now - replica.freshness.fresh_at((peer,))
@@ -147,14 +147,4 @@ class PartitionStores:
         state = replica.read(store, key)
         winner = state.winner if isinstance(state, RegisterState) else None
         resolver = replica.key_states.store(store).definition.resolver
-        return resolver, None if winner is None else self._version(winner)
-
-
-def shown(value: bytes | None) -> Any:
-    """Decode a value for a report. None is a deletion, and undecodable bytes stay as they are."""
-    if value is None:
-        return None
-    try:
-        return codec.decode_value(value)
-    except UsageError:
-        return value
+        return resolver, winner and self._version(winner)

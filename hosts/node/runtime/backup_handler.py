@@ -47,8 +47,15 @@ from quorate.hosts.node.stores.stores import Stores
 PREPARE, HOLD, RELEASE, COPY, ABOUT, STATES, CONFLICTS, PART, END = (
     f"backup.{name}"
     for name in (
-        *("prepare", "hold", "release", "copy"),
-        *("about", "states", "conflicts", "part", "end"),
+        "prepare",
+        "hold",
+        "release",
+        "copy",
+        "about",
+        "states",
+        "conflicts",
+        "part",
+        "end",
     )
 )
 PART_BYTES: Final = 1 << 20
@@ -139,7 +146,7 @@ class BackupHandler:
 
     async def _prepare(self, number: int, seconds: float) -> None:
         await self._catch_up(float(seconds))
-        replica = self._stores.parts.replica
+        replica = self._stores.replica
         flushed: asyncio.Future[None] = self._host.loop.create_future()
         replica.flush(lambda _: resolve(flushed))
         await flushed
@@ -150,7 +157,7 @@ class BackupHandler:
         Returns:
             The other members, whose latest updates this host may lack.
         """
-        host, replica, plane = self._host, self._stores.parts.replica, self._stores.parts.plane
+        host, replica, plane = self._host, self._stores.replica, self._stores.parts.plane
         began = host.clock.monotonic()
         if not await plane.notification.until(lambda: not replica.refill, began + seconds):
             raise plane.refill_error()

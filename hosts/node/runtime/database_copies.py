@@ -100,7 +100,8 @@ class Copies:
     """
 
     def __init__(self, data: DataFolder, stores: Stores) -> None:
-        self._data, self._stores = data, stores
+        self._data = data
+        self._stores = stores
         self._folder = data.path / COPIES
         if self._folder.exists():
             remove_tree(self._folder)

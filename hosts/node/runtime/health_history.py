@@ -43,7 +43,8 @@ class History:
         agents: AgentEngine,
         queues: Jobs,
     ) -> None:
-        self._group, self._loop = group, loop
+        self._group = group
+        self._loop = loop
         self._read = partial(_counters, group, stores, agents, queues)
         self._samples: deque[Sample] = deque(maxlen=STEPS + 2)
         self._timer = NO_TIMER
@@ -69,7 +70,8 @@ class History:
 
     async def of_cluster(self, members: Sequence[str], timeout_s: float) -> dict[str, Any]:
         """Add up the histories of the members that answer, and name the others in `missing`."""
-        group, now = self._group, self._group.clock.wall()
+        group = self._group
+        now = self._group.clock.wall()
         seconds = min(timeout_s, ASK_MAX_S)
         found = await answers_of(
             members, lambda host: group.requests.ask(host, HISTORY, [], seconds)
@@ -95,7 +97,8 @@ def added_up(histories: Iterable[Sequence[Sample]], now: float) -> dict[str, Any
     for samples in histories:
         oldest = min(oldest, now - samples[0][0])
         for (age, before), (next_age, after) in pairwise(samples):
-            begin, end = now - age - start, now - next_age - start
+            begin = now - age - start
+            end = now - next_age - start
             for at in range(max(0, int(begin // STEP_S)), min(STEPS, int(end // STEP_S) + 1)):
                 share = _overlap(at, begin, end) / (end - begin) if end > begin else 1.0
                 for name, total in after.items():

@@ -74,11 +74,11 @@ from quorate.hosts.node.runtime.upgrade_check import check_until_raised
 from quorate.hosts.node.runtime.wiring import (
     LANES,
     RaftNet,
-    RequestSender,
     agent_settings_of,
     auth_of,
     limits_of,
     raft_config_of,
+    send_request,
 )
 from quorate.hosts.node.stalls.disruptions import DisruptionMonitor
 from quorate.hosts.node.stalls.leader_check import LeaderCheck
@@ -154,32 +154,33 @@ class Runtime(Hooks):
         )
         self.folder_check = CopiedFolderCheck(self.bootstrap, self.host_log, later)
         self.peer_book = PeerBook(host_id, self.mesh, settings, loop.call_later)
-        self.group = self._make_group()
-        self.group.is_paused = is_paused(self.group.machine)
-        versions = self.group.versions
-        versions.peers, versions.about = self._arrived_peers, self.mesh.about
+        self.group = group = self._make_group()
+        group.is_paused = is_paused(group.machine)
+        versions = group.versions
+        versions.peers = self._arrived_peers
+        versions.about = self.mesh.about
         versions.runs_previous = partial(runs_previous, self.mesh)
         if settings.command_version_max is not None:
             versions.postpone(settings.command_version_max)
         self.tasks = TaskSet(self.own_loop, "runtime")
         self._log_version = folder.state.machine.log_version
-        self.group.reads.why_no_leader = self.bootstrap.waits_for_copies
-        self.group.submitter.proposer.why_no_leader = self.bootstrap.waits_for_copies
-        self.lease_keeper = LeaseKeeper(self.group)
-        self.request_keeper = RequestIdExpiry(self.group)
-        self.time_keeper = TimeKeeper(self.group, self._members_to_compare)
+        group.reads.why_no_leader = self.bootstrap.waits_for_copies
+        group.submitter.proposer.why_no_leader = self.bootstrap.waits_for_copies
+        self.lease_keeper = LeaseKeeper(group)
+        self.request_keeper = RequestIdExpiry(group)
+        self.time_keeper = TimeKeeper(group, self._members_to_compare)
         self.leases = Leases(
-            self.group,
+            group,
             session_ttl_s=settings.session_lease_s,
             may_renew=self._may_renew,
             on_survived=self._on_session_survived,
         )
-        self.claims = Claims(self.group, self.leases, name=host_id)
-        self.guards = Guards(self.group, self.leases)
-        self.kv = KV(self.group)
-        self.registry = Registry(self.group, self.leases, call_to_end, holder=f"host {host_id}")
+        self.claims = Claims(group, self.leases, name=host_id)
+        self.guards = Guards(group, self.leases)
+        self.kv = KV(group)
+        self.registry = Registry(group, self.leases, call_to_end, holder=f"host {host_id}")
         self.digests = DigestExchange(
-            self.group,
+            group,
             send=self.mesh.send,
             members=self._members_to_compare,
             on_out=self._on_diverged,
@@ -189,36 +190,36 @@ class Runtime(Hooks):
         self._malformed: MalformedMessage | None = None
         """Set if the Raft message that is being handled turns out to be malformed."""
         self.stores = Stores(self, dependencies.fresh_bytes)
-        self._catch_up = CatchUp(folder, self.group, self.stores, self.tasks)
-        self.group.error_log.report = self.stores.on_problem
-        self.caches = Caches(self.group, self.leases, self.stores.key_versions)
+        self._catch_up = CatchUp(folder, group, self.stores, self.tasks)
+        group.error_log.report = self.stores.on_problem
+        self.caches = Caches(group, self.leases, self.stores.key_versions)
         self.replication = PartitionStores(self, self.stores)
         self.partition = self.replication.partition
         context = _agent_context(self)
         self.topics = Topics(context, self._start_topic_handler, self.leases.session)
-        self.queues = Jobs(self.group, self.relay.is_up)
+        self.queues = Jobs(group, self.relay.is_up)
         self.queues.workers.default_grace_s = settings.drain_timeout_s
         self._queue_maintenance = Maintenance(context, self.queues)
         self.agents = AgentEngine(
             context, self.queues, self.topics, self._queue_maintenance.on_beat
         )
         self.reporter.listen_to(self.partition, self.leases, self.stores, self.agents)
-        self.group.group_id = lambda: self.folder.journal.group
+        group.group_id = lambda: self.folder.journal.group
         self.topics.events.unreachable = lambda: self.partition.status().unreachable
         self.queues.workers.on_drain = self._on_workers_drain
         self.stores.when_opened.append(self.topics.unsequenced.on_stores_opened)
         self.partition.listeners.append(self._emit_partition)
-        self.group.requests.handle(STOPPING, self._on_peer_stopping)
+        group.requests.handle(STOPPING, self._on_peer_stopping)
         self._waker: Waker | None = None
         copies = dependencies.make_copies(folder, self.stores)
         self.backups = BackupHandler(self, self.stores, self.agents.parts.states.pause, copies)
         self.stall_monitor = StallMonitor(self)
         self._leader_check: LeaderCheck | None = None
         self._disruptions: DisruptionMonitor | None = None
-        self.history = History(self.group, loop, self.stores, self.agents, self.queues)
+        self.history = History(group, loop, self.stores, self.agents, self.queues)
         self.disk = DiskUsage(folder, self.stores, self.clock, self.tasks)
         self.reserve = DiskReserve(
-            self.group, folder, self.disk, self.stores, self.reaches, self.host_log
+            group, folder, self.disk, self.stores, self.reaches, self.host_log
         )
         self.compactor = Compactor(self.disk, self.reserve, self.claims, self.host_log)
         self._takers = {
@@ -238,7 +239,8 @@ class Runtime(Hooks):
     # --- building --------------------------------------------------------------------------------
 
     def _make_mesh(self, listen: str) -> Links:
-        settings, journal = self.settings, self.folder.journal
+        settings = self.settings
+        journal = self.folder.journal
         joins = settings.join or settings.peers_name is not None
         waits = joins and not latest_configuration(journal).members
 
@@ -276,11 +278,12 @@ class Runtime(Hooks):
         )
 
     def _make_group(self) -> Group:
-        settings, loop = self.settings, self.loop
+        settings = self.settings
+        loop = self.loop
         return Group(
             host_id=self.host_id,
             machine=self.folder.state.machine,
-            send=RequestSender(self.mesh, self.relay).send,
+            send=partial(send_request, self.mesh, self.relay),
             clock=self.clock,
             scheduler=cast(Scheduler, loop),
             rng=self._rng,
@@ -314,9 +317,10 @@ class Runtime(Hooks):
         self.relay.start(self.group.requests.run_id)
         self.stores.on_starting()
         await self.mesh.start()
-        self.own_address.on_listening(self.mesh.address or self.settings.listen)
         settings = self.settings
-        self.reporter.on_listening(self.mesh.address or settings.listen)
+        listening = self.mesh.address or settings.listen
+        self.own_address.on_listening(listening)
+        self.reporter.on_listening(listening)
         net = RaftNet(self.mesh)
         self.group.submitter.proposer.has_backlog = net.has_backlog
         self.driver = RaftDriver(
@@ -581,9 +585,11 @@ class Runtime(Hooks):
 
     def _poll_leader(self) -> None:
         """Count a working leader as a majority, while this host has no links to one."""
-        leader, is_working = self.group.leader, False
+        leader = self.group.leader
+        is_working = False
         if self.driver is not None and leader is not None and self.mesh.is_up(leader):
-            heard_at, limit_s = self.driver.node.elections.heard_at, self.settings.election_max_s
+            heard_at = self.driver.node.elections.heard_at
+            limit_s = self.settings.election_max_s
             # A leader that was cut off together with this host has stepped down by then.
             proven_at = self._majority_lost_at + limit_s + 2 * self.settings.heartbeat_s
             is_working = heard_at > max(proven_at, self.clock.monotonic() - limit_s)

@@ -77,7 +77,8 @@ async def check_before_opening(
         ConfigError: An address or a certificate cannot be used.
     """
     host_id, peers, about = member
-    loop, clock = asyncio.get_running_loop(), dependencies.clock
+    loop = asyncio.get_running_loop()
+    clock = dependencies.clock
     deadlines = Deadlines(clock, cast(Scheduler, loop))
     mesh = Mesh(
         host_id=host_id,

@@ -46,7 +46,8 @@ class RaftNet:
 
     def __init__(self, mesh: Links) -> None:
         self._mesh = mesh
-        self.cork, self.uncork = mesh.cork, mesh.uncork
+        self.cork = mesh.cork
+        self.uncork = mesh.uncork
         self._last: tuple[object, bytes] = None, b""
         """The last message and its encoding. The leader sends one message to many followers."""
 
@@ -68,22 +69,15 @@ class RaftNet:
         return queued
 
 
-class RequestSender:
-    """Sends requests and responses between hosts, with lease renewals in the urgent lane.
+def send_request(mesh: Links, relay: Relay, peer: str, message: dict[str, Any]) -> bool:
+    """Queue a request or a response. Return False if it was certainly not sent.
 
-    Only the direct link confirms a renewal. A host that cannot reach the leader cannot commit, so
-    its leases must end.
+    Lease renewals use the urgent lane, and only the direct link confirms them. A host that cannot
+    reach the leader cannot commit, so its leases must end.
     """
-
-    def __init__(self, mesh: Links, relay: Relay) -> None:
-        self._mesh = mesh
-        self._relay = relay
-
-    def send(self, peer: str, message: dict[str, Any]) -> bool:
-        """Queue a request or a response. Return False if it was certainly not sent."""
-        lane = lane_of(message)
-        route = self._mesh if lane is Lane.URGENT else self._relay
-        return route.send(peer, message, lane)
+    lane = lane_of(message)
+    route = mesh if lane is Lane.URGENT else relay
+    return route.send(peer, message, lane)
 
 
 def auth_of(settings: Settings) -> Auth:

@@ -16,10 +16,10 @@ from typing import Any, Final
 from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.core.group.rpc import COMPARE, Reply, answer
-from quorate.core.group.task_set import TaskSet
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.system.clock import SystemClock
 from quorate.hosts.agents.health.watchdog import Watchdog
+from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.node.stalls.heartbeat_thread import GAP_MAX_S
 from quorate.hosts.node.stalls.pings import SLOWER_RATIO, majority_round_trip, ping, round_trips
 
@@ -40,20 +40,20 @@ BUSY_CPU_RATIO: Final = 0.3
 """A process that uses this share of a processor is not paused, but holds the GIL."""
 
 
-class DisruptionMonitor:
+class DisruptionMonitor(TaskOwner):
     """Reports this host's disruptions to its lag monitor."""
 
     def __init__(self, group: Group, raft: RaftDriver, lease_s: float) -> None:
-        self._group, self._raft = group, raft
+        super().__init__(group, "disruption")
+        self._raft = raft
         self._slow_link_s = max(SLOW_LINK_MIN_S, lease_s / 2)
-        self._now = group.clock.monotonic
         self._disrupted_at = self._links_checked_at = -math.inf
         self._is_cut_off = self._is_checking_links = self._found_links_slow = False
-        self._tasks = TaskSet(group.own_loop, "disruption")
         self._leader: str | None = None
         """The last known leader. A host with slow links often knows of none."""
         self._blocked_reports = self._comparisons = 0
-        self._woke_at, self._cpu_s = self._now(), 0.0
+        self._woke_at = self._now()
+        self._cpu_s = 0.0
         self._watchdog: Watchdog | None = None
         if isinstance(group.clock, SystemClock):
             self._watchdog = Watchdog.of(asyncio.get_running_loop(), self._now)
@@ -101,12 +101,14 @@ class DisruptionMonitor:
             self._tasks.spawn(self._check_links(self._slow_link_s / (2 if is_leader_silent else 1)))
 
     async def _check_links(self, limit_s: float) -> None:
-        group, configuration = self._group, self._raft.node.configuration
+        group = self._group
+        configuration = self._raft.node.configuration
         voters = configuration.voters
         pings = {self._tasks.spawn(ping(group, voter, ANSWER_TIMEOUT_S)) for voter in voters}
         # Polls are counted instead of seconds, so that a blocked loop does not look like a link.
         # Nor do they count while the leader's loop is blocked.
-        polls_left, answers_missing = math.ceil(limit_s / POLL_S), configuration.quorum
+        polls_left = math.ceil(limit_s / POLL_S)
+        answers_missing = configuration.quorum
         while 0 < answers_missing <= len(pings):
             done, pings = await asyncio.wait(
                 pings, timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED
@@ -142,7 +144,8 @@ class DisruptionMonitor:
             self._comparisons -= 1
 
     async def _count_if_worse(self, leader: str, why: str, penalty_s: float) -> None:
-        began, delay_s = self._now(), self._slow_link_s
+        began = self._now()
+        delay_s = self._slow_link_s
         reply = await self._group.requests.ask(leader, COMPARE, [], ANSWER_TIMEOUT_S)
         majority_s, is_still_slow = reply[:2]
         if is_still_slow:

@@ -77,7 +77,8 @@ class HeartbeatThread:
         standstill_max_s: float,
         is_relieved: Callable[[], bool] = lambda: False,
     ) -> None:
-        self._heartbeat, self._is_relieved = heartbeat, is_relieved
+        self._heartbeat = heartbeat
+        self._is_relieved = is_relieved
         self._max_s = standstill_max_s
         self._thread: threading.Thread | None = None
         self._updated_at = float("-inf")
@@ -86,7 +87,8 @@ class HeartbeatThread:
 
     def on_standing(self, stood_s: float) -> None:
         """Record that the loop has been stalled for `stood_s`. Called in the watchdog's thread."""
-        self._updated_at, self._stood_s = time.monotonic(), stood_s
+        self._updated_at = time.monotonic()
+        self._stood_s = stood_s
         if self._closed or not BEGIN_S <= stood_s <= self._max_s or self._is_relieved():
             return
         if self._thread is None or not self._thread.is_alive():

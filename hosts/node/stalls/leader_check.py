@@ -94,7 +94,8 @@ class LeaderCheck(TaskOwner):
     async def _watch(self) -> None:
         node = self._node
         while True:
-            waiting, late_renewals = self._waiting_for_leader(), self.group.late_renewals
+            waiting = self._waiting_for_leader()
+            late_renewals = self.group.late_renewals
             await asyncio.sleep(CHECK_INTERVAL_S)
             if node.is_leader:
                 await self._transfer_if_link_is_broken()
@@ -125,7 +126,8 @@ class LeaderCheck(TaskOwner):
     async def _replace_if_slow(self, leader: str, term: int) -> None:
         if await round_trips(self.group, [leader], SLOW_ROUND_TRIP_S):
             return
-        began, traffic_bytes = self._now(), self.traffic_bytes(leader)
+        began = self._now()
+        traffic_bytes = self.traffic_bytes(leader)
         slow: dict[str, SurveyAnswer] = {}
         for _ in range(SLOW_SURVEYS):
             reports = await self._survey(self._voters_except(leader))
@@ -155,7 +157,8 @@ class LeaderCheck(TaskOwner):
 
     async def _transfer_if_link_is_broken(self) -> None:
         """Transfer the leadership to a voter that reaches more voters than this leader does."""
-        node, began = self._node, self._now()
+        node = self._node
+        began = self._now()
         silent = node.leadership.silent_voters()
         for voter in silent:  # one that loses touch with each leader in turn is at fault itself
             if began - self._reached_at.get(voter, -math.inf) < SUCCESSION_S:
@@ -199,7 +202,8 @@ class LeaderCheck(TaskOwner):
 
     async def _report(self, silent: Sequence[str]) -> list[object]:
         """Measure the voters. `silent` are those that the leader who asks does not reach."""
-        node, quorum = self._node, self._node.configuration.quorum
+        node = self._node
+        quorum = self._node.configuration.quorum
         leader = node.leader or self._node.host_id
         trips = await round_trips(self.group, node.configuration.voters, PING_TIMEOUT_S)
         self._reached_at.update((voter, self._now()) for voter in silent if voter in trips)

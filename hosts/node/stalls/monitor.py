@@ -93,7 +93,8 @@ class StallMonitor:
 
         It is needed if this host has a lease for agents, and a peer would not stall along with it.
         """
-        host, process = self._host, self._heartbeat_process
+        host = self._host
+        process = self._heartbeat_process
         self._pulse_timer = host.loop.call_later(PULSE_S, self._pulse)
         if process.is_start_due() and host.agents.host_lease.lease:
             connected = filter(host.mesh.is_up, self._listeners())
@@ -105,7 +106,8 @@ class StallMonitor:
     # --- also called from the heartbeat thread during a stall -------------------------------------
 
     def _heartbeat(self) -> Heartbeat:
-        host, settings = self._host, self._host.settings
+        host = self._host
+        settings = self._host.settings
         return Heartbeat(
             self._message(),
             self._listeners(),
@@ -122,7 +124,8 @@ class StallMonitor:
         return {peer: at for peer, at in mesh.peers.items() if mesh.about(peer)}
 
     def _message(self) -> dict[str, Any]:
-        driver, lease = self._host.driver, self._host.agents.host_lease.lease
+        driver = self._host.driver
+        lease = self._host.agents.host_lease.lease
         term = driver.node.term if driver is not None and driver.node.is_leader else 0
         return {"type": STANDS, "term": term, "lease": lease}
 
@@ -137,10 +140,12 @@ class StallMonitor:
 
     def on_message(self, peer: str, message: dict[str, Any]) -> bool:
         """Extend the timeouts for a stalled peer. Return False if the message is malformed."""
-        term, lease = message.get("term"), message.get("lease")
+        term = message.get("term")
+        lease = message.get("lease")
         if type(term) is not int or type(lease) is not int:
             return False
-        host, now = self._host, self._host.clock.monotonic()
+        host = self._host
+        now = self._host.clock.monotonic()
         gap_s = now - self._heard_at.get(peer, float("-inf"))
         self._heard_at[peer] = now
         # A heartbeat proves only that the peer was stalled for the last `BEGIN_S`.

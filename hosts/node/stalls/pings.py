@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import math
 from collections.abc import Iterable
 from contextlib import suppress
@@ -11,6 +10,7 @@ from typing import Final
 from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.core.group.rpc import PING
+from quorate.core.system.tasks import answers_of
 
 SLOWER_RATIO: Final = 2.5
 """A host is slow only if it answers this many times later than a majority without it."""
@@ -45,10 +45,8 @@ async def round_trips(group: Group, hosts: Iterable[str], timeout_s: float) -> d
     Returns:
         The seconds by host, without the hosts that did not answer in time.
     """
-    hosts = list(hosts)
-    answers = await asyncio.gather(*(ping(group, host, timeout_s) for host in hosts))
-    pairs = zip(hosts, answers, strict=True)
-    return {host: seconds for host, seconds in pairs if seconds is not None}
+    trips = await answers_of(hosts, lambda host: ping(group, host, timeout_s))
+    return {host: seconds for host, seconds in trips.items() if seconds is not None}
 
 
 def majority_round_trip(trips: dict[str, float], quorum: int, excluded: str) -> float:

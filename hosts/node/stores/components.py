@@ -64,7 +64,8 @@ class StoreParts:
     """The components of the open stores."""
 
     def __init__(self, stores: StoreNotifier, host: StoreHost) -> None:
-        loop, settings = host.loop, host.settings
+        loop = host.loop
+        settings = host.settings
         self.folder = host.folder.open_stores(host.host_id, settings, loop)
         common: dict[str, Any] = {
             "send": stores.send,
@@ -146,7 +147,8 @@ class StoreParts:
 
     def report(self) -> HostReport:
         """Return this host's progress, for the leader that decides when a move is finished."""
-        report, ring = self.rebalancer.report(), self.coordinator.ring
+        report = self.rebalancer.report()
+        ring = self.coordinator.ring
         # After a restart the stores can know a newer ring than the group's state does. Until that
         # state has caught up, the replica counts of some stores may be unknown.
         if ring is None or ring.epoch < report.epoch:
@@ -161,7 +163,7 @@ class StoreParts:
         self.replica.stop()
 
     async def close(self, *, flush: bool) -> None:
-        self.plane.stop_accepting()
+        self.plane.is_stopped = True  # rejects new calls, while the waiting ones continue
         if flush:
             with suppress(StorageFull, StorageFailed):  # the log has every acknowledged update
                 self.replica.close_cleanly()

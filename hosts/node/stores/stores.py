@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol
 
-from quorate.consistency.merkle.exchange import Exchange, Report
+from quorate.consistency.merkle.exchange import Report
 from quorate.consistency.replica.definitions import check_store_name
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.placement import Ring
@@ -72,12 +72,14 @@ class Stores(StoreNotifier):
 
     def __init__(self, host: StoreHost, fresh_bytes: Callable[[int], bytes]) -> None:
         self._host = host
+        self._group = host.group
         self._fresh_bytes = fresh_bytes
         self._kv = KV(host.group, NAMESPACE)
         self._open: StoreParts | None = None
         self._beat = NO_TIMER
         self._check_timer = NO_TIMER
-        self._leaderless_since: float | None = host.clock.monotonic()
+        self._now = host.clock.monotonic
+        self._leaderless_since: float | None = self._now()
         self._starting_until = 0.0
         """Until when calls wait for the host's first links to a majority. 0 once it had them."""
         self._started = Signal(host.loop.create_future, host.group.deadlines)
@@ -120,16 +122,12 @@ class Stores(StoreNotifier):
         return self.parts.replica
 
     @property
-    def exchange(self) -> Exchange:
-        return self.parts.exchange
-
-    @property
     def rebalancer(self) -> Rebalancer:
         return self.parts.rebalancer
 
     async def key_versions(self, name: str, key: str) -> list[KeyVersion] | None:
         """Return a key's version on its reachable owners, or None if there is no such store."""
-        await self._host.group.read_point("local", None)
+        await self._group.read_point("local", None)
         self.start()
         return None if self._open is None else await self.request_handler.key_versions(name, key)
 
@@ -155,7 +153,7 @@ class Stores(StoreNotifier):
     async def delete(self, name: str, request_id: str | None, timeout_s: float) -> bool:
         """See `Client.delete_store`."""
         refuse_internal_store(check_store_name(name))
-        group = self._host.group
+        group = self._group
         until = group.clock.monotonic() + timeout_s
         await group.read_point("linearizable", timeout_s)
         plane = self.parts.plane
@@ -178,7 +176,7 @@ class Stores(StoreNotifier):
     def _on_refresh(self, peer: str, args: list[Any], reply: Callable[[object], None]) -> None:
         if self._open is not None:
             self.refresh()
-        reply(self._host.group.applied_index)
+        reply(self._group.applied_index)
 
     @property
     def parts(self) -> StoreParts:
@@ -205,7 +203,8 @@ class Stores(StoreNotifier):
 
     def context(self) -> StoreDependencies:
         """Return the host services that the stores use."""
-        host, settings = self._host, self._host.settings
+        host = self._host
+        settings = self._host.settings
         return StoreDependencies(
             cluster=settings.cluster,
             secret=settings.secret,
@@ -224,34 +223,35 @@ class Stores(StoreNotifier):
 
     def cut_off(self) -> bool:
         """Return whether this host reaches no majority, or has had no leader for two elections."""
-        group = self._host.group
+        group = self._group
         if not group.quorum_reachable:
             return True
         since = self._leaderless_since
         grace_s = 2 * self._host.settings.election_max_s
-        return since is not None and self._host.clock.monotonic() - since > grace_s
+        return since is not None and self._now() - since > grace_s
 
     async def stays_cut_off(self, until: float) -> bool:
         """Like `cut_off`, but first let a host that is starting connect to its peers.
 
         The wait ends before the deadline `until`, so that the partition policy can still apply.
         """
-        now = self._host.clock.monotonic()
+        now = self._now()
         if now < self._starting_until and self.cut_off():
             until = min(self._starting_until, now + (until - now) * START_WAIT_RATIO)
             await self._started.until(lambda: not self._starting_until, until)
         return self.cut_off()
 
     def _check_started(self) -> None:
-        if self._starting_until and self._host.group.quorum_reachable:
+        if self._starting_until and self._group.quorum_reachable:
             self._starting_until = 0.0
             # The election can begin only now.
-            self._leaderless_since = self._leaderless_since and self._host.clock.monotonic()
+            self._leaderless_since = self._leaderless_since and self._now()
             self._started.notify()
 
     def _strong_holders(self, index: int) -> tuple[str, ...]:
         host = self._host
-        driver, leader = host.driver, host.group.leader
+        driver = host.driver
+        leader = host.group.leader
         behind = driver is not None and driver.journal.durable_last < index
         holders = [] if behind else [host.host_id]
         if leader == host.host_id and driver is not None:
@@ -264,7 +264,7 @@ class Stores(StoreNotifier):
     # --- events from the host ---------------------------------------------------------------------
 
     def on_starting(self) -> None:
-        self._starting_until = self._host.clock.monotonic() + self._host.settings.leader_wait_s
+        self._starting_until = self._now() + self._host.settings.leader_wait_s
 
     def on_caught_up(self) -> None:
         """Start the refill, if one is needed, now that the ring and the definitions are current."""
@@ -296,7 +296,7 @@ class Stores(StoreNotifier):
 
     def on_leader(self, leader: str | None) -> None:
         if leader is None:
-            self._leaderless_since = self._leaderless_since or self._host.clock.monotonic()
+            self._leaderless_since = self._leaderless_since or self._now()
         else:
             self._leaderless_since = None
         if self._open is not None:
@@ -320,7 +320,7 @@ class Stores(StoreNotifier):
         """Handle newly applied Raft entries, or an installed snapshot."""
         if self._open is not None:
             self._open.plane.on_strong_applied(is_snapshot=is_snapshot)
-            events = self._host.group.machine.entry_events
+            events = self._group.machine.entry_events
             keys = events[3::EVENT_FIELDS] if NAMESPACE in events[2::EVENT_FIELDS] else ()
             changed = is_snapshot or (keys and any(key.startswith(KEY_PREFIX) for key in keys))
             if changed and not self._stopped:
@@ -332,7 +332,8 @@ class Stores(StoreNotifier):
     def _check_now(self) -> None:
         """Apply changes to the ring record and the store definitions."""
         self._check_timer = NO_TIMER
-        stores, machine = self._open, self._host.group.machine
+        stores = self._open
+        machine = self._group.machine
         if stores is None or self._stopped or machine.revision == self._checked_at:
             return
         self._checked_at = machine.revision
@@ -361,35 +362,33 @@ class Stores(StoreNotifier):
         On the leader, also update the ring.
         """
         self._beat.cancel()
-        stores, host = self._open, self._host
+        stores = self._open
+        host = self._host
         if stores is None or self._stopped:
             return
         self._beat = host.loop.call_later(BEAT_S, self._on_beat)
-        report, leader = stores.report(), host.group.leader
+        report = stores.report()
+        leader = host.group.leader
         holders = stores.rebalancer.absent_holders()
         stores.coordinator.on_leader(host.group.leads)
         stores.coordinator.quorum = host.group.quorum_reachable
         if host.group.leads:
             stores.coordinator.on_report(host.host_id, report, holders)
-            self._propose()
+            self._propose(stores)
         elif leader is not None:
             message = {"type": STORE, "k": REPORT, "r": report.to_plain()}
             self.send(leader, {**message, HOLDERS: holders} if holders else message, False)
 
-    def _propose(self) -> None:
-        stores = self._open
-        if stores is None or self._proposing is not None:
-            return
-        proposal = stores.coordinator.propose()
-        if proposal is not None:
-            row = self._host.group.machine.kv_get(RING_KEY, NAMESPACE)
-            revision = 0 if row is None else row.mod_revision
-            work = self._write_ring(proposal.ring, revision)
+    def _propose(self, stores: StoreParts) -> None:
+        if self._proposing is None and (proposal := stores.coordinator.propose()):
+            row = self._group.machine.kv_get(RING_KEY, NAMESPACE)
+            work = self._write_ring(proposal.ring, row.mod_revision if row else 0)
             self._proposing = stores.plane.spawn(work, "write the ring")
 
     async def _write_ring(self, ring: Ring, revision: int) -> None:
         """Write the ring, if its record still has the revision on which the proposal was based."""
-        host, current = self._host, self.parts.coordinator.ring
+        host = self._host
+        current = self.parts.coordinator.ring
         owners = current.hosts if current else ()
         leaving = {owner: self._folder_of(owner) for owner in owners if owner not in ring.hosts}
         try:
@@ -416,7 +415,7 @@ class Stores(StoreNotifier):
         return str(self._host.mesh.about(member).get("folder", ""))
 
     def has_kept_data(self, host: str) -> bool:
-        departure = former_owners.departures(self._host.group).get(host)
+        departure = former_owners.departures(self._group).get(host)
         return departure is not None and departure.folder == self._folder_of(host) != ""
 
     def awaits_reports(self, member: str) -> bool:
@@ -451,9 +450,10 @@ class Stores(StoreNotifier):
 
     async def _record_loss(self, hosts: Sequence[str], done: Callable[[], None]) -> None:
         """Retry until the group knows. Until then the keys are refused, not shown as missing."""
-        plane, recorded = self.parts.plane, False
+        plane = self.parts.plane
+        recorded = False
         while not recorded and not self._stopped:
-            with self._host.group.error_log.attempt("the recording of lost store keys"):
+            with self._group.error_log.attempt("the recording of lost store keys"):
                 await plane.lost_keys.record(hosts, plane.replica.hlc.now(0))
                 recorded = True
             await asyncio.sleep(BEAT_S)  # also lets the other hosts apply the record

@@ -37,7 +37,8 @@ def stores(body: Mapping[str, Any]) -> str:
         )
         for row in body["stores"]
     ]
-    ring, log = body["ring"], body["log"]
+    ring = body["ring"]
+    log = body["log"]
     moving = f", moving from {', '.join(ring['moving_from'])}" if ring["moving_from"] else ""
     lines = [
         table(("STORE", "RESOLVER", "REPLICAS", "KEYS", "CONFLICTS"), rows),
@@ -69,9 +70,8 @@ def entry(body: Mapping[str, Any]) -> str:
         about += f"  version {version['actor']}:{version['seq']}"
     if body.get("degraded"):
         about += "  degraded: this host cannot reach a majority"
-    lines = [value, about]
-    lines += [f"sibling: {short(one)}" for one in body.get("siblings", ())]
-    return "\n".join(lines)
+    siblings = (f"sibling: {short(one)}" for one in body.get("siblings", ()))
+    return "\n".join([value, about, *siblings])
 
 
 def receipt(body: Mapping[str, Any]) -> str:
@@ -102,7 +102,7 @@ def conflicts(body: Mapping[str, Any]) -> str:
             row["resolver"],
             row["reason"],
             short(row["winner"]),
-            "  ".join(short(loser) for loser in row["losers"]),
+            "  ".join(map(short, row["losers"])),
         )
         for row in body["conflicts"]
     ]
@@ -137,7 +137,7 @@ def partition(body: Mapping[str, Any]) -> str:
 
 def reports(rows: Sequence[Mapping[str, Any]]) -> str:
     """Format the reconciliation reports."""
-    return "\n\n".join(report(row) for row in rows) or "no partition has healed yet"
+    return "\n\n".join(map(report, rows)) or "no partition has healed yet"
 
 
 def report(body: Mapping[str, Any]) -> str:
@@ -183,7 +183,7 @@ def _diverged(row: Mapping[str, Any]) -> tuple[object, ...]:
         row["key"],
         row["resolver"],
         winner,
-        "  ".join(_version(loser) for loser in row["losers"]) or "-",
+        "  ".join(map(_version, row["losers"])) or "-",
     )
 
 

@@ -268,7 +268,7 @@ def test_a_wiped_host_is_another_actor() -> None:
 def test_memory_acknowledgements_cost_the_actor_after_a_crash() -> None:
     town = ReplicaCluster("a", "b", "c")
     callbacks: list[int] = []
-    town["a"].replica.mark_volatile(lambda: callbacks.append(1))
+    town["a"].replica.identity.mark_volatile(lambda: callbacks.append(1))
     town.pass_time(0.1)
     assert callbacks == [1]
     before = town["a"].replica.actor

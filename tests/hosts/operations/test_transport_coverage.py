@@ -132,4 +132,4 @@ def test_names_routes_and_commands_are_declared_once() -> None:
     assert [key for key, count in counts.items() if count > 1] == []
     for resource in table.RESOURCES:
         for operation in table.operations_of(resource):
-            assert all(table.COMMANDS[one.name][0] == resource for one in operation.commands)
+            assert all(table.COMMANDS[one.name] == resource for one in operation.commands)
