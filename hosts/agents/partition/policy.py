@@ -19,7 +19,7 @@ def stand_in(name: str, bound_to: str, reached: Iterable[str]) -> str | None:
     `reached` lists the hosts on that side that can run the agent. The choice is the agent's own
     host if possible, and otherwise one that all of them compute identically.
     """
-    able = sorted(set(reached))
+    able = set(reached)
     if bound_to in able:
         return bound_to
     return max(able, key=lambda host: _weight(name, host), default=None)

@@ -21,6 +21,7 @@ from quorate.core.group.group import Group
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import NO_TIMER
+from quorate.core.system.tasks import answers_of
 from quorate.core.values import codec
 from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.placement.candidates import Candidates
@@ -154,12 +155,11 @@ class Balancer(TaskOwner):
 
     async def _step_by_use(self) -> None:
         hosts = self.candidates.pool().hosts
-        asks = (self.group.requests.ask(host.id, IN_USE, [], EVERY_S) for host in hosts)
-        reports: list[Any] = await asyncio.gather(*asks, return_exceptions=True)
-        in_use = dict(zip((host.lease for host in hosts), reports, strict=True))
-        is_known = not any(isinstance(report, BaseException) for report in reports)
+        ask = self.group.requests.ask
+        reports = await answers_of(hosts, lambda host: ask(host.id, IN_USE, [], EVERY_S))
+        in_use = {host.lease: report for host, report in reports.items()}
         if self.calm:
-            await self._go(self.step(in_use if is_known else {}))
+            await self._go(self.step(in_use if len(reports) == len(hosts) else {}))
 
     def step(self, in_use: Mapping[int, tuple[int, list[str]]] | None = None) -> list[Move]:
         """Return the moves to make now.

@@ -140,7 +140,7 @@ class Candidates:
             "classes": {kind: n for kind, n in view.classes.items() if kind != BUILT_IN},
             "draining": view.draining,
             "reachable": view.reachable,
-            "agents": counts.agents.get(view.lease, 0),
+            "agents": counts.agents[view.lease],
             "reserved": dict(counts.reserved.get(view.lease, {})),
             "cpu": None if load is None else round(load.cpu, 3),
             "memory": None if load is None else round(load.memory, 3),

@@ -6,6 +6,7 @@ counted immediately, so a burst of starts is spread over the hosts.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 
 from quorate.hosts.agents.placement.requirements import Requirements
@@ -17,7 +18,7 @@ class Counts:
     __slots__ = ("agents", "groups", "reserved")
 
     def __init__(self, agents: Mapping[int, int] | None = None) -> None:
-        self.agents: dict[int, int] = dict(agents or {})
+        self.agents: Counter[int] = Counter(agents)
         """Lease -> how many agents are placed on it."""
         self.reserved: dict[int, dict[str, float]] = {}
         """Lease -> resource -> the amount reserved. For slots, only the amount beyond one per
@@ -28,12 +29,12 @@ class Counts:
 
     def take(self, lease: int, demand: Requirements) -> None:
         """Count an agent that is placed on the lease."""
-        self.agents[lease] = self.agents.get(lease, 0) + 1
+        self.agents[lease] += 1
         self.reserve(lease, demand, 1)
 
     def give(self, lease: int, demand: Requirements) -> None:
         """Stop counting an agent that has left the lease."""
-        self.agents[lease] = self.agents.get(lease, 0) - 1
+        self.agents[lease] -= 1
         self.reserve(lease, demand, -1)
 
     def reserve(self, lease: int, demand: Requirements, times: int) -> None:
@@ -58,7 +59,7 @@ class Counts:
         """Return the reserved amount of a resource."""
         reserved = self.reserved.get(lease)
         used = 0.0 if reserved is None else reserved.get(name, 0.0)
-        return used + self.agents.get(lease, 0) if name == "slots" else used
+        return used + self.agents[lease] if name == "slots" else used
 
     def with_agent_counts(self, agents: Mapping[int, int]) -> Counts:
         """Return a copy with these numbers of agents by lease. The others keep their slots."""

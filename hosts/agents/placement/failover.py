@@ -364,23 +364,21 @@ class FailoverPlacer(TaskOwner):
             self._queue_after = page[-1].name
             await asyncio.sleep(0)
         queue.sort(key=lambda record: record.epoch)
-        for at in range(0, len(queue), BATCH_AGENTS):
+        for batch in batched(queue, BATCH_AGENTS, strict=False):
             if not self._goes_on():
                 return
-            await self._place(queue[at : at + BATCH_AGENTS])
+            await self._place(batch)
             await asyncio.sleep(0)
 
-    async def _place(self, page: list[AgentRecord]) -> None:
+    async def _place(self, page: Iterable[AgentRecord]) -> None:
         """Bind each agent to a host, or stop it if its deadline has passed.
 
         Hosts are chosen one at a time, so each choice counts for the next. The commands run
         concurrently.
         """
-        work = list(self._commands(page))
-        if work:
-            await asyncio.gather(*work)
+        await asyncio.gather(*self._commands(page))
 
-    def _commands(self, page: list[AgentRecord]) -> Iterator[Coroutine[Any, Any, None]]:
+    def _commands(self, page: Iterable[AgentRecord]) -> Iterator[Coroutine[Any, Any, None]]:
         for record in page:
             if record.status == "failed" or is_lost_start(self._group.machine, record):
                 continue

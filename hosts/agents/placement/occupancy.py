@@ -158,9 +158,9 @@ class Occupancy:
         if at == self._counted_at and leases == self._leases:
             return self.counts
         self._leases = leases
-        self.counts.agents = {
-            lease: machine.agents_on_count(lease) + self._pending_on[lease] for lease in leases
-        }
+        self.counts.agents = Counter(
+            {lease: machine.agents_on_count(lease) + self._pending_on[lease] for lease in leases}
+        )
         self._counted_at = at
         return self.counts
 

@@ -53,11 +53,11 @@ class Placement:
         probe: Probe = nothing_measured,
     ) -> None:
         group = context.group
-        clock = group.clock
-        scheduler = group.scheduler
         self._beats = 0
         self.meter = LoadMeter(context, probe, lambda: self.candidates.on_load())
-        self.occupancy = Occupancy(lambda: group.machine, clock=clock, scheduler=scheduler)
+        self.occupancy = Occupancy(
+            lambda: group.machine, clock=group.clock, scheduler=group.scheduler
+        )
         self.candidates = Candidates(context, hosts, self.occupancy, self.meter)
         self.failover = FailoverPlacer(context, bindings, self.candidates, activations.classes)
         self.failover.on_unplaced = MissingClasses(context, hosts).on_unplaced

@@ -19,6 +19,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from quorate.hosts.agents.placement.counts import Counts
+from quorate.hosts.agents.placement.host_views import point
 from quorate.hosts.agents.placement.requirements import SLOTS, Requirements
 from quorate.hosts.agents.placement.selection import (
     BOUND,
@@ -91,7 +92,7 @@ class _Plan:
         return len(self.moves) >= self.moves_max
 
     def agents(self, one: PoolHost) -> int:
-        return self.counts.agents.get(one.lease, 0)
+        return self.counts.agents[one.lease]
 
     def move(self, agent: MovableAgent, source: PoolHost, target: PoolHost, why: str) -> None:
         self.counts.give(source.lease, agent.demand)
@@ -161,7 +162,7 @@ def levelled(pool: HostPool, counts: Counts, former: Collection[str] = ()) -> fr
     share = _fair_share(pool, counts)
     found: set[str] = set()
     for one in _takers(pool):
-        number = counts.agents.get(one.lease, 0)
+        number = counts.agents[one.lease]
         if one.id in former:
             even = END_UNDER * share - 1 <= number <= END_OVER * share + 1
         else:
@@ -178,7 +179,7 @@ def donors(pool: HostPool, counts: Counts, former: Collection[str] = ()) -> list
     return [
         one.id
         for one in pool.hosts
-        if counts.agents.get(one.lease, 0)
+        if counts.agents[one.lease]
         and (
             one.view.draining
             or one.view.overloaded
@@ -200,9 +201,7 @@ def _takers(pool: HostPool) -> list[PoolHost]:
 def _fair_share(pool: HostPool, counts: Counts) -> float:
     """Return the mean number of agents on the hosts that can receive agents."""
     takers = _takers(pool)
-    if not takers:
-        return 0.0
-    return sum(counts.agents.get(one.lease, 0) for one in takers) / len(takers)
+    return sum(counts.agents[one.lease] for one in takers) / len(takers) if takers else 0.0
 
 
 # --- the reasons ----------------------------------------------------------------------------------
@@ -319,6 +318,6 @@ def _best_to_go(plan: _Plan, source: PoolHost, target: PoolHost) -> MovableAgent
     agents = plan.movable.get(source.id, ())
     return max(
         (agent for agent in agents if plan.may_go(agent, source, target)),
-        key=lambda agent: (agent.is_idle, rank(agent.name, target), agent.name),
+        key=lambda agent: (agent.is_idle, rank(point(agent.name), target), agent.name),
         default=None,
     )

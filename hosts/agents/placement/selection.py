@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
+from functools import partial
 from math import log
 from typing import Final
 
@@ -48,7 +49,7 @@ def nowhere(name: str) -> str:
 class PoolHost:
     """A host with the precomputed values that a choice needs."""
 
-    __slots__ = ("id", "inverse", "lease", "seed", "slots", "view", "weight")
+    __slots__ = ("id", "inverse", "lease", "seed", "view", "weight")
 
     def __init__(self, view: HostView) -> None:
         self.view = view
@@ -57,7 +58,6 @@ class PoolHost:
         self.seed = point(view.id)
         self.weight = view.weight
         self.inverse = 1.0 / self.weight
-        self.slots = view.capacity.get(SLOTS)
 
 
 class HostPool:
@@ -70,7 +70,7 @@ class HostPool:
         self.by_id = {host.id: host for host in self.hosts}
         self.views = [host.view for host in self.hosts]
         self._able: dict[Shape, list[PoolHost]] = {}
-        self._slotted = any(host.slots is not None for host in self.hosts)
+        self._slotted = any(SLOTS in view.capacity for view in self.views)
 
     def without_load(self, hosts: Collection[str]) -> HostPool:
         """Return a copy of the pool in which the load of these hosts is unknown."""
@@ -220,34 +220,24 @@ def _narrowed(
 
 
 def _first(name: int, fitting: list[PoolHost], counts: Counts) -> PoolHost:
-    """Return the highest-ranked host that is below its bound. `rank` is inlined for speed."""
+    """Return the highest-ranked host that is below its bound."""
     agents = counts.agents
     total = 1
     weight = 0.0
     for one in fitting:
-        total += agents.get(one.lease, 0)
+        total += agents[one.lease]
         weight += one.weight
     share = BOUND * total / weight
-    best = fitting[0]
-    best_rank = float("-inf")
-    for one in fitting:
-        if agents.get(one.lease, 0) < share * one.weight:
-            mixed = name ^ one.seed
-            mixed = ((mixed ^ mixed >> 30) * 0xBF58476D1CE4E5B9) & _MASK
-            mixed = ((mixed ^ mixed >> 27) * 0x94D049BB133111EB) & _MASK
-            rank = log(((mixed ^ mixed >> 31) >> 11) * _UNIT + 2.0**-54) * one.inverse
-            if rank > best_rank:
-                best = one
-                best_rank = rank
-    return best
+    below_bound = (one for one in fitting if agents[one.lease] < share * one.weight)
+    return max(below_bound, key=partial(rank, name), default=fitting[0])
 
 
-def rank(name: str, host: PoolHost) -> float:
-    """Return the agent's score for a host. Scores are negative, and the highest wins.
+def rank(name: int, host: PoolHost) -> float:
+    """Return a host's score for the `point` of a name. Scores are negative; the highest wins.
 
     The mixing function is the finaliser of SplitMix64 (Steele, Lea and Flood, 2014).
     """
-    mixed = point(name) ^ host.seed
+    mixed = name ^ host.seed
     mixed = ((mixed ^ mixed >> 30) * 0xBF58476D1CE4E5B9) & _MASK
     mixed = ((mixed ^ mixed >> 27) * 0x94D049BB133111EB) & _MASK
     return log(((mixed ^ mixed >> 31) >> 11) * _UNIT + 2.0**-54) * host.inverse

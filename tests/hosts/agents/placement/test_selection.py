@@ -8,7 +8,7 @@ import pytest
 
 from quorate.core.errors import ClusterAtCapacity
 from quorate.hosts.agents.placement.counts import Counts
-from quorate.hosts.agents.placement.host_views import HostView, Load
+from quorate.hosts.agents.placement.host_views import HostView, Load, point
 from quorate.hosts.agents.placement.requirements import Requirements, demand
 from quorate.hosts.agents.placement.selection import HostPool, no_room, rank
 from tests.hosts.agents.placement.scenes import ANY, check_bound, host, hosts, names, place_all
@@ -172,7 +172,7 @@ def test_the_first_choice_is_the_highest_rank() -> None:
     """The ranking is written out in the choice, for speed; it is the same."""
     pool = HostPool([host("a"), host("b", load=Load(0.7)), *hosts(5)])
     for name in names(300):
-        best = max(pool.hosts, key=lambda one: rank(name, one))
+        best = max(pool.hosts, key=lambda one: rank(point(name), one))
         assert pool.find(name, ANY, Counts()).id == best.id
 
 
