@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Collection, Iterable
-from itertools import islice
+from itertools import chain, islice
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, Final, cast
 
@@ -20,12 +20,12 @@ _SHARED: Final = (type, FunctionType, MethodType, BuiltinFunctionType, ModuleTyp
 _FLAT: Final = (str, bytes, bytearray, memoryview, int, float, bool, complex, type(None))
 
 
-def weigh(values: Iterable[object], objects_max: int = OBJECTS_MAX) -> int:
+def weigh(values: Iterable[object]) -> int:
     """Estimate the bytes that these values use, including their contents."""
     seen: set[int] = set()
     todo: deque[tuple[object, float]] = deque((value, 1.0) for value in values)
     total = 0.0
-    left = objects_max
+    left = OBJECTS_MAX
     while todo and left > 0:
         one, times = todo.popleft()
         if isinstance(one, _SHARED) or id(one) in seen:
@@ -36,25 +36,18 @@ def weigh(values: Iterable[object], objects_max: int = OBJECTS_MAX) -> int:
         if not isinstance(one, _FLAT):
             todo.extend(_inside(one, times))
     if todo and left <= 0:  # extrapolate to the unvisited objects
-        total *= 1 + len(todo) / objects_max
+        total *= 1 + len(todo) / OBJECTS_MAX
     return int(total)
 
 
 def _inside(one: object, times: float) -> Iterable[tuple[object, float]]:
-    if isinstance(one, dict):
-        rows = cast("dict[Any, Any]", one)
-        for key, value in _some(rows.items()):
-            share = times * max(1.0, len(rows) / ELEMENTS_MAX)
-            yield key, share
-            yield value, share
-    elif isinstance(one, list | tuple | set | frozenset | deque):
-        items = cast("list[Any]", one)
-        for item in _some(items):
-            yield item, times * max(1.0, len(items) / ELEMENTS_MAX)
-    else:
-        own = getattr(one, "__dict__", None)
-        if isinstance(own, dict):
-            yield cast(object, own), times
+    if isinstance(one, dict | list | tuple | set | frozenset | deque):
+        items = cast("dict[Any, Any] | list[Any]", one)
+        share = times * max(1.0, len(items) / ELEMENTS_MAX)
+        parts = chain(*_some(items.items())) if isinstance(items, dict) else _some(items)
+        return [(part, share) for part in parts]
+    own: object = getattr(one, "__dict__", None)
+    return [(cast(object, own), times)] if isinstance(own, dict) else []
 
 
 def _some(items: Collection[Any]) -> Iterable[Any]:

@@ -210,10 +210,8 @@ class HealthMonitor:
     def on_error(self, activation: Activation, error: BaseException) -> None:
         """Schedule a state check after a corruption error, which may have come from elsewhere."""
         if isinstance(error, Corrupt) and not activation.anonymous:
-            seen = self._seen.get(activation)
-            if seen is None:
-                seen = self._seen[activation] = _MonitoredAgent.first_seen(self._now(), activation)
-            seen.suspect = True
+            new = _MonitoredAgent.first_seen(self._now(), activation)
+            self._seen.setdefault(activation, new).suspect = True
 
     def _check_later(self, activation: Activation, seen: _MonitoredAgent, now: float) -> None:
         """Queue a check of the state, and a copy, if one is due."""

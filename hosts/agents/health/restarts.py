@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Final
@@ -42,38 +42,9 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.model.message import Work
 
 
-# --------------------------------------------------------------------------------------------------
-# The restart policy of failing agents. Times are monotonic seconds.
-#
-# The first restart is immediate, and later ones back off. The number of restarts in a sliding
-# window is limited.
-
 DELAY_FIRST_S: Final = 0.2
+"""The backoff before the second restart in a window. The first restart is immediate."""
 DELAY_LONGEST_S: Final = 15.0
-
-
-def recent(times: Sequence[float], now: float, window_s: float) -> list[float]:
-    """Return the restarts that are still within the window."""
-    return [at for at in times if now - at < window_s]
-
-
-def delay_s(times: Sequence[float], now: float, restarts_max: int, window_s: float) -> float | None:
-    """Return the backoff before the next restart, or None if the limit is reached."""
-    count = len(recent(times, now, window_s))
-    if count >= restarts_max:
-        return None
-    if not count:
-        return 0.0
-    return backoff_s(count, DELAY_FIRST_S, DELAY_LONGEST_S)
-
-
-def transient_backoff_s(times: int) -> float:
-    """Return the backoff after `times` consecutive infrastructure failures (at least 1)."""
-    return backoff_s(times, DELAY_FIRST_S, DELAY_LONGEST_S)
-
-
-# --------------------------------------------------------------------------------------------------
-# Restarts failing agents with backoff, and marks them as failed at the limit.
 
 CALL_TIMEOUT_S: Final = 5.0
 AGAIN_S: Final = 0.2
@@ -177,20 +148,19 @@ class Restarts(TaskOwner):
         cls = activation.cls.cls
         now = self._now()
         life = (activation.name, activation.life)
-        times = recent(self._times.get(life, ()), now, cls.restart_window_s)
-        wait_s = delay_s(times, now, cls.restarts_max, cls.restart_window_s)
-        self._times.pop(life, None)
-        if wait_s is not None:
-            self._times[life] = [*times, now]
-            drop_oldest(self._times, BROKEN_AGENTS_KEPT)
-        return wait_s
+        times = [at for at in self._times.pop(life, ()) if now - at < cls.restart_window_s]
+        if len(times) >= cls.restarts_max:
+            return None
+        self._times[life] = [*times, now]
+        drop_oldest(self._times, BROKEN_AGENTS_KEPT)
+        return backoff_s(len(times), DELAY_FIRST_S, DELAY_LONGEST_S) if times else 0.0
 
     def _transient_backoff_s(self, activation: Activation) -> float:
         """Return the backoff after an infrastructure failure, which does not count as a restart."""
         life = (activation.name, activation.life)
         times = self._transient_failures[life] = self._transient_failures.get(life, 0) + 1
         drop_oldest(self._transient_failures, BROKEN_AGENTS_KEPT)
-        return transient_backoff_s(times)
+        return backoff_s(times, DELAY_FIRST_S, DELAY_LONGEST_S)
 
     # --- restarting -------------------------------------------------------------------------------
 
@@ -207,10 +177,9 @@ class Restarts(TaskOwner):
 
     def _later(self, activation: Activation, why: str, wait_s: float, *, fresh: bool) -> None:
         name = activation.name
-        epoch = activation.epoch
         self._record_failure(activation, why)
         self.last.append((self._group.clock.wall(), name, why))
-        self._tasks.spawn(self._start_again(name, epoch, wait_s, fresh=fresh))
+        self._tasks.spawn(self._start_again(name, activation.epoch, wait_s, fresh=fresh))
 
     async def _start_again(self, name: str, epoch: int, wait_s: float, *, fresh: bool) -> None:
         try:

@@ -18,6 +18,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, Literal, NamedTuple
 
+from quorate.core.structures.dicts import without_empty
+
 Finding = Literal["high_memory", "high_cpu", "unresponsive", "corrupted_state"]
 Remedy = Literal["clean_up", "throttle", "restart", "restore"]
 
@@ -95,14 +97,12 @@ class HealthHistory:
     @property
     def findings(self) -> list[Finding]:
         """The current findings."""
-        found: list[Finding] = []
-        if self.memory_high:
-            found.append("high_memory")
-        if self.throttle_s:
-            found.append("high_cpu")
-        if self.overdue:
-            found.append("unresponsive")
-        return found
+        signs: dict[Finding, object] = {
+            "high_memory": self.memory_high,
+            "high_cpu": self.throttle_s,
+            "unresponsive": self.overdue,
+        }
+        return list(without_empty(signs))
 
 
 def evaluate(history: HealthHistory, sample: HealthSample) -> list[RemedyAction]:

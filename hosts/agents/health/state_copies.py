@@ -6,6 +6,7 @@ import asyncio
 import zlib
 from collections import deque
 from contextlib import suppress
+from itertools import count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.consistency.replica.states import GROUP
@@ -60,8 +61,7 @@ class StateCopy(NamedTuple):
 
 def pack(backup: StateCopy) -> bytes:
     """Encode a copy, with its checksum first."""
-    number, at, epoch, rows, memory = backup
-    body = codec.dumps([_VERSION, number, at, epoch, [list(row) for row in rows], memory])
+    body = codec.dumps([_VERSION, *backup])
     return zlib.crc32(body).to_bytes(_CRC_BYTES, "big") + body
 
 
@@ -139,14 +139,12 @@ class StateCopies:
     async def check(self, activation: Activation) -> str:
         """In a turn, read every plain value and call `check_state`. Returns the problem, or ""."""
         state = activation.state
+        numbers = count()
         try:
-            after = ""
-            while page := await state.keys(after=after, limit=PAGE_KEYS):
-                for number, key in enumerate(page):
-                    await state.get_entry(key, level="local")
-                    if number % AT_ONCE_KEYS == 0:
-                        await asyncio.sleep(0)
-                after = page[-1]
+            async for key in state.keys():
+                await state.get_entry(key, level="local")
+                if next(numbers) % AT_ONCE_KEYS == 0:
+                    await asyncio.sleep(0)
         except Corrupt as error:
             return f"{type(error).__name__}: {error}"
         return await self.ask(activation)
@@ -160,27 +158,25 @@ class StateCopies:
 
     # --- copying ----------------------------------------------------------------------------------
 
-    async def take(self, activation: Activation) -> bool:
-        """Add a copy to the current turn's commit. Returns False if the state is too large."""
-        agent = activation.agent
+    async def take(self, activation: Activation) -> None:
+        """Add a copy to the current turn's commit, unless the state is too large."""
         state = activation.state
         try:
             rows = await self._rows(state)
         except LimitExceeded:
             self._counts["too_large"] += 1
-            return False
+            return
         memory = None
         if "on_checkpoint" in activation.cls.overrides:
-            memory = codec.encode_value(await agent.on_checkpoint())
+            memory = codec.encode_value(await activation.agent.on_checkpoint())
         last = newest([await state.read_hidden(place) for place in PLACES])
         number = 1 if last is None else last.number + 1
         data = pack(StateCopy(number, self._group.clock.wall(), activation.epoch, rows, memory))
         if len(data) > BACKUP_BYTES_MAX:
             self._counts["too_large"] += 1
-            return False
+            return
         await state.write_hidden(place_of(number), data)
         self._counts["taken"] += 1
-        return True
 
     async def _rows(self, state: AgentState) -> list[Row]:
         """Read all plain values. Raises `LimitExceeded`."""
@@ -214,15 +210,13 @@ class StateCopies:
         state = activation.state
         last = newest([await state.read_hidden(place) for place in PLACES])
         if last is None:
-            still = await self.check(activation)
-            if still:
+            if still := await self.check(activation):
                 raise CorruptStorage(f"the state is corrupted ({still}), and there is no backup")
             return
         removed = await self._put_back(state, last)
         if last.memory is not None and "on_restore" in activation.cls.overrides:
             await agent.on_restore(codec.decode_value(last.memory))
-        still = await self.check(activation)
-        if still:
+        if still := await self.check(activation):
             raise CorruptStorage(f"the backup is corrupted too: {still}")
         self._counts["restored"] += 1
         now = self._group.clock.wall()
@@ -269,4 +263,4 @@ class StateCopies:
         return "strong" if has_strong_value(state, key) else "eventual"
 
     def statistics(self) -> dict[str, int]:
-        return {f"backups_{name}_total": count for name, count in self._counts.items()}
+        return {f"backups_{name}_total": total for name, total in self._counts.items()}

@@ -9,8 +9,8 @@ import pytest
 
 from quorate.core.errors import CorruptStorage
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
-from quorate.hosts.agents.health import restarts, state_copies
-from quorate.hosts.agents.health.memory import OBJECTS_MAX, weigh
+from quorate.hosts.agents.health import state_copies
+from quorate.hosts.agents.health.memory import weigh
 from quorate.hosts.agents.health.rules import (
     CLEAN_AGAIN_S,
     STUCK_CHECKS,
@@ -159,23 +159,6 @@ def test_corrupted_state_is_restored_before_anything_else() -> None:
     assert actions == [("restore", 0.0)]
 
 
-# --- restarts -------------------------------------------------------------------------------------
-
-
-def test_restarts_come_later_and_later_and_end() -> None:
-    times: list[float] = []
-    waits: list[float] = []
-    now = 0.0
-    while (wait := restarts.delay_s(times, now, 5, 60.0)) is not None:
-        waits.append(wait)
-        times.append(now)
-        now += wait + 0.01
-    assert [round(wait, 1) for wait in waits] == [0.0, 0.2, 0.4, 0.8, 1.6]
-    assert restarts.delay_s(times, 61.0, 5, 60.0) is not None  # the window slid on
-    assert restarts.delay_s([], 0.0, 1, 60.0) == 0.0
-    assert [restarts.transient_backoff_s(n) for n in (1, 2, 3, 100)] == [0.2, 0.4, 0.8, 15.0]
-
-
 # --- weights --------------------------------------------------------------------------------------
 
 
@@ -193,7 +176,7 @@ def test_weighing_ends_whatever_it_meets() -> None:
     deep: list[Any] = []
     for _ in range(100_000):
         deep = [deep]
-    weigh([deep], OBJECTS_MAX)
+    weigh([deep])
 
     class Thing:
         def __init__(self) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -114,6 +115,18 @@ async def test_a_broken_agent_is_restarted_with_backoff(harness: FakeCluster, /)
     began = ups()[0][1]
     assert [round(at - began, 1) for _, at, _ in ups()] == [0.0, 0.0, 0.2, 0.6]
     assert "x" in harness.a.live and harness.a.problems == []
+
+
+async def test_restarts_outside_the_window_do_not_count(harness: FakeCluster, /) -> None:
+    await harness.start(Fragile)
+    for _ in range(2):
+        log.clear()
+        Fragile.breaks = 5
+        harness.a.activate("x")
+        await harness.pass_time(Fragile.restart_window_s + 10)
+        waits = [round(later[1] - one[1], 1) for one, later in pairwise(ups())]
+        assert waits == [0.0, 0.2, 0.4, 0.8, 1.6]
+        harness.a.deactivate("x")
 
 
 async def test_an_agent_that_breaks_too_often_is_failed(harness: FakeCluster, /) -> None:
