@@ -247,6 +247,7 @@ class StreamWriter:
         self,
         context: AgentContext,
         envelopes: EnvelopeBatcher,
+        owner: Activation | None,
         message: Message,
         *,
         limit_s: float,
@@ -257,6 +258,8 @@ class StreamWriter:
         self._deadlines = context.group.deadlines
         self._loop = context.loop
         self._envelopes = envelopes
+        self.owner = owner
+        """The activation that runs the turn, or None if the items came from another host."""
         self.message = message
         self.limit_s = limit_s
         self.kept = kept
@@ -334,6 +337,14 @@ class StreamWriter:
     def host(self) -> str:
         """The host of the reader; see `message.Origin`."""
         return "" if self._reader is None else self._reader.host
+
+    @property
+    def can_resume(self) -> bool:
+        """Whether the stream is running, is queued, or has ended successfully."""
+        if self.end is not None:
+            ok, _, _ = self.end
+            return ok
+        return self.owner is not None and self.owner.alive
 
     # --- the reader -------------------------------------------------------------------------------
 
@@ -461,9 +472,9 @@ class Streams:
         self._context = context
         self._clock = context.group.clock.monotonic
         self._envelopes = envelopes
-        self._readers: dict[tuple[str, int], tuple[Activation | None, StreamWriter]] = {}
+        self._readers: dict[tuple[str, int], StreamWriter] = {}
         """(the reader's host, the number of its ask) -> its stream."""
-        self.kept: dict[Owner, dict[str, tuple[Activation | None, StreamWriter]]] = {}
+        self.kept: dict[Owner, dict[str, StreamWriter]] = {}
         """Streams by request ID. One that finished on another host has no activation."""
         context.group.requests.handle(CARRY, self._on_carry)
 
@@ -480,21 +491,26 @@ class Streams:
         request_id = str(options.get("request_id", ""))
         key = reader.host, message.id
         mine = self.kept.setdefault((activation.name, activation.life), {}) if request_id else {}
-        owner, writer = mine.get(request_id, (None, None))
+        writer = mine.get(request_id)
         fingerprint = call_fingerprint(self._context.group, activation.name, message, method)
         if writer and not after and not is_repeat(writer.fingerprint, fingerprint):
             message.fail(reuse_error(f"agent {activation.name!r}, {method.name}", request_id))
             return False
-        if writer and owner is activation and not after and not activation.turn_of(writer.message):
+        if (
+            writer
+            and writer.owner is activation
+            and not after
+            and not activation.turn_of(writer.message)
+        ):
             # In the place of a queued ask, this one would overtake its sender's earlier calls.
             activation.cancel(writer.message, TAKEN_OVER)  # no effect if it has ended
-        if writer and self._goes_on(owner, writer):
+        if writer and writer.can_resume:
             try:
                 writer.attach(reader, message.id, after)
             except QuorateError as error:
                 message.fail(error)
             else:
-                self._readers[key] = owner, writer
+                self._readers[key] = writer
             return False
         if after:
             text = (
@@ -504,26 +520,24 @@ class Streams:
             message.fail(Compacted(text) if request_id else UsageError("after= needs a request_id"))
             return False
         pieces = StreamWriter(
-            self._context, self._envelopes, message, limit_s=limit_s, kept=bool(request_id)
+            self._context,
+            self._envelopes,
+            activation,
+            message,
+            limit_s=limit_s,
+            kept=bool(request_id),
         )
         pieces.fingerprint = fingerprint
         pieces.attach(reader, message.id, 0)
         message.origin = pieces
-        self._readers[key] = activation, pieces
+        self._readers[key] = pieces
         if request_id:
-            mine[request_id] = activation, pieces
+            mine[request_id] = pieces
             self._make_room(mine)
         return True
 
-    def _goes_on(self, activation: Activation | None, pieces: StreamWriter) -> bool:
-        """Return whether a stream can be resumed: it is running, queued, or ended successfully."""
-        if pieces.end is not None:
-            ok, _, _ = pieces.end
-            return ok
-        return activation is not None and activation.alive
-
-    def _make_room(self, mine: dict[str, tuple[Activation | None, StreamWriter]]) -> None:
-        for id_, (_, pieces) in list(mine.items()):
+    def _make_room(self, mine: dict[str, StreamWriter]) -> None:
+        for id_, pieces in list(mine.items()):
             if len(mine) <= KEPT_STREAMS_MAX:
                 return
             if pieces.end is not None:
@@ -531,16 +545,16 @@ class Streams:
 
     def on_read(self, peer: str, id_: int, upto: int) -> None:
         """Record that a reader has read `upto` items."""
-        _, pieces = self._readers.get((peer, id_), (None, None))
+        pieces = self._readers.get((peer, id_))
         if pieces is not None and pieces.is_read_by(peer, id_):
             pieces.on_read(upto)
 
     def leave(self, peer: str, id_: int, why: str, error: QuorateError | None = None) -> bool:
         """Handle a reader that left, and return whether it was reading a stream here."""
-        activation, pieces = self._readers.pop((peer, id_), (None, None))
+        pieces = self._readers.pop((peer, id_), None)
         if pieces is None or not pieces.is_read_by(peer, id_):  # another may have taken over
             return False
-        if pieces.end is None and activation is not None:
+        if pieces.end is None and (activation := pieces.owner) is not None:
             if not activation.alive:
                 return False  # the agent moved before the stream started
             may_resume = pieces.kept and not why.endswith(wire.ABANDONED)
@@ -572,36 +586,33 @@ class Streams:
         """Drop expired and failed streams."""
         now = self._clock()
         for owner, mine in list(self.kept.items()):
-            for id_, (activation, pieces) in list(mine.items()):
-                if not self._goes_on(activation, pieces) or 0 < pieces.until < now:
+            for id_, pieces in list(mine.items()):
+                if not pieces.can_resume or 0 < pieces.until < now:
                     del mine[id_]
                 elif pieces.end is not None and not pieces.until:
                     pieces.until = now + KEPT_S
             if not mine:
                 del self.kept[owner]
-        for key, (activation, pieces) in list(self._readers.items()):
-            if pieces.end is None:
-                # the agent moved before it started
-                over = activation is None or not activation.alive
-            else:
-                over = not pieces.is_read_by(*key)
-            if over:
+        for key, pieces in list(self._readers.items()):
+            # An unfinished stream cannot resume if the agent moved before it started.
+            is_needed = pieces.can_resume if pieces.end is None else pieces.is_read_by(*key)
+            if not is_needed:
                 del self._readers[key]
 
     async def carry(self, name: str, life: int, to: str, until: float) -> None:
         """Send an agent's finished streams to its new host."""
         requests = self._context.group.requests
-        for id_, (activation, pieces) in list(self.kept.get((name, life), {}).items()):
-            if self._goes_on(activation, pieces) and pieces.end is not None:
+        for id_, pieces in list(self.kept.get((name, life), {}).items()):
+            if pieces.can_resume and pieces.end is not None:
                 row = [name, life, id_, *pieces.row()]
                 await requests.ask(to, CARRY, row, max(0.0, until - self._clock()))
 
     def _on_carry(self, peer: str, args: list[Any], reply: Reply) -> None:
         name, life, id_, method, count, rows = args
         message = Message("ask", str(method))
-        pieces = StreamWriter(self._context, self._envelopes, message, limit_s=0, kept=True)
+        pieces = StreamWriter(self._context, self._envelopes, None, message, limit_s=0, kept=True)
         pieces.restore(int(count), [bytes(row) for row in rows])
-        self.kept.setdefault((str(name), int(life)), {})[str(id_)] = None, pieces
+        self.kept.setdefault((str(name), int(life)), {})[str(id_)] = pieces
         reply(True)
 
     def statistics(self) -> dict[str, object]:

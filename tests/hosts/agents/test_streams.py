@@ -311,7 +311,7 @@ async def test_pieces_are_kept_a_minute_and_no_more_than_so_much(harness: AgentC
     parts = harness.hosts[1].runtime.agents.parts
     parts.streams.sweep()
     (rows,) = [rows for (name, _), rows in parts.streams.kept.items() if name == writer.name]
-    for _, pieces in rows.values():
+    for pieces in rows.values():
         assert 50 < pieces.until - parts.activations.now() < 61
         pieces.until = parts.activations.now() - 1
     parts.streams.sweep()
