@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Container, Coroutine, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from quorate.core.errors import Fenced, QuorateError, Timeout
@@ -41,6 +41,18 @@ class Move(Protocol):
     def __call__(
         self, name: str, to: str, *, timeout: float | None, interrupts: bool = True
     ) -> Coroutine[Any, Any, object]: ...
+
+
+@dataclass(slots=True)
+class _Progress:
+    """The state of one drain."""
+
+    until: float
+    moved: int = 0
+    problem: str = ""
+    """The error of the latest move that failed."""
+    busy: dict[str, asyncio.Task[None]] = field(default_factory=dict)
+    """The moves of agents that leave when their steps, streams and shared turns have ended."""
 
 
 @dataclass(eq=False, repr=False)
@@ -77,7 +89,7 @@ class Drain(TaskOwner):
 
     async def _move_needed(self, name: str) -> None:
         try:
-            await self._move_one(name, self._now() + MOVE_TIMEOUT_S, MOVE_TIMEOUT_S)
+            await self._move_one(name, _Progress(self._now() + MOVE_TIMEOUT_S), MOVE_TIMEOUT_S)
         finally:
             self._needed.remove(name)
 
@@ -92,27 +104,26 @@ class Drain(TaskOwner):
             dormant_s = 0 if self.leaves_dormant else DORMANT_S
         self.stranded.clear()
         await self.parts.lease.tell(max(0.1, until - self._now()))
-        busy: dict[str, asyncio.Task[tuple[int, str]]] = {}
-        """Agents that leave when their steps, streams and shared turns have ended."""
+        progress = _Progress(until)
         try:
-            moved = await self._move_all(until, busy, self._now() + dormant_s)
-            return moved + sum([count for count, _ in await asyncio.gather(*busy.values())])
+            await self._move_all(progress, self._now() + dormant_s)
+            await asyncio.gather(*progress.busy.values())
+            return progress.moved
         finally:
-            for task in busy.values():
+            for task in progress.busy.values():
                 task.cancel()
 
-    async def _move_all(
-        self, until: float, busy: dict[str, asyncio.Task[tuple[int, str]]], dormant_until: float
-    ) -> int:
+    async def _move_all(self, progress: _Progress, dormant_until: float) -> None:
         machine = self._group.machine
         lease = self.parts.lease
-        moved = 0
-        problem = after = ""
+        busy = progress.busy
+        moved_before = 0
+        after = ""
         while remaining := machine.agents_on_count(lease.lease):
-            if self._now() >= until:
+            if self._now() >= progress.until:
                 raise Timeout(
                     f"{remaining} agents are still on host {self.context.host_id!r}: "
-                    f"{problem or 'the deadline passed'}"
+                    f"{progress.problem or 'the deadline passed'}"
                 )
             self.stranded = set(filter(self._local_record, self.stranded))
             with_streams = (name for name, _ in self.kept_streams)
@@ -127,51 +138,41 @@ class Drain(TaskOwner):
                 if self.stranded.issuperset(in_use):
                     break
             names = [name for name in dict.fromkeys([*in_use, *page]) if name not in busy]
-            idle = [name for name in names if not self._move_if_busy(name, until, busy)]
+            idle = [name for name in names if not self._move_if_busy(name, progress)]
             # An agent may become busy while those before it move.
-            waiting = (name for name in idle if not self._move_if_busy(name, until, busy))
+            waiting = (name for name in idle if not self._move_if_busy(name, progress))
             workers = min(AT_ONCE_MOVES, len(names))
-            results = await asyncio.gather(
-                *(self._move_some(waiting, until) for _ in range(workers))
-            )
-            ended = [name for name, task in busy.items() if task.done()]
-            results += [busy.pop(name).result() for name in ended]
-            moved += sum(count for count, _ in results)
-            problem = next((text for _, text in results if text), problem)
-            if not (after and page) and not any(count for count, _ in results):
+            await asyncio.gather(*(self._move_some(waiting, progress) for _ in range(workers)))
+            for name in [name for name, task in busy.items() if task.done()]:
+                busy.pop(name).result()
+            has_moved = progress.moved > moved_before
+            moved_before = progress.moved
+            if not (after and page) and not has_moved:
                 await asyncio.sleep(AGAIN_S)
-        return moved
 
     def _local_record(self, name: str) -> AgentRecord | None:
         record = self._group.machine.agent(name)
         return record if record is not None and self.parts.lease.covers(record) else None
 
-    def _move_if_busy(
-        self, name: str, until: float, busy: dict[str, asyncio.Task[tuple[int, str]]]
-    ) -> bool:
+    def _move_if_busy(self, name: str, progress: _Progress) -> bool:
         """Start the move of an agent that may need the whole time, and return whether it does."""
         activation = self.parts.activations.live.get(name)
         if activation is not None and (name in self.running_steps or activation.long_turns()):
-            work = self._move_one(name, until, until - self._now())
-            busy[name] = start_task(self.context.loop, work)
-        return name in busy
+            work = self._move_one(name, progress, progress.until - self._now())
+            progress.busy[name] = start_task(self.context.loop, work)
+        return name in progress.busy
 
-    async def _move_some(self, names: Iterator[str], until: float) -> tuple[int, str]:
-        """Move agents from a shared iterator. Returns (the number moved, the last error)."""
-        moved = 0
-        problem = ""
+    async def _move_some(self, names: Iterator[str], progress: _Progress) -> None:
+        """Move agents from a shared iterator."""
         for name in names:
-            count, text = await self._move_one(name, until, MOVE_TIMEOUT_S)
-            moved += count
-            problem = text or problem
-        return moved, problem
+            await self._move_one(name, progress, MOVE_TIMEOUT_S)
 
-    async def _move_one(self, name: str, until: float, longest_s: float) -> tuple[int, str]:
-        """Move an agent if it is still here. Returns (1 or 0, the error)."""
-        left_s = until - self._now()
+    async def _move_one(self, name: str, progress: _Progress, longest_s: float) -> None:
+        """Move an agent if it is still here, and record the outcome."""
+        left_s = progress.until - self._now()
         record = self._local_record(name)
         if left_s <= 0 or record is None:
-            return 0, ""
+            return
         try:
             self.stranded.add(name)
             to = self.candidates.choose_for(record).id
@@ -179,5 +180,6 @@ class Drain(TaskOwner):
             timeout_s = min(longest_s, max(0.05, left_s))
             await self.move(name, to, timeout=timeout_s, interrupts=left_s <= longest_s)
         except QuorateError as error:
-            return 0, str(error)
-        return 1, ""
+            progress.problem = str(error)
+        else:
+            progress.moved += 1
