@@ -15,6 +15,8 @@ from quorate.core.calls.background_calls import wait_for_earlier_turns
 from quorate.core.calls.retry import Retry
 from quorate.hosts.agents.model.blocking import THREADS, refuse_in_thread
 from quorate.hosts.agents.model.hooks import AgentHooks, Delivery, OnCancel, Priority
+from quorate.hosts.agents.model.start_spec import meta_of
+from quorate.hosts.agents.model.turn import current_turn
 
 if TYPE_CHECKING:
     from quorate.core.calls.retry import Retry
@@ -129,7 +131,7 @@ class Agent(AgentHooks):
     @property
     def meta(self) -> Any:
         """The agent's metadata, from this host's local copy."""
-        return self._activation.meta
+        return meta_of(self._activation.record.meta)
 
     @property
     def fence(self) -> Fence:
@@ -160,7 +162,8 @@ class Agent(AgentHooks):
     @property
     def caller(self) -> Sender | None:
         """The sender of the current message: its `host`, and its `name` if it is an agent."""
-        return self._activation.caller
+        turn = current_turn.get()
+        return turn.message.sender if turn and turn.activation is self._activation else None
 
     @property
     def degraded(self) -> bool:

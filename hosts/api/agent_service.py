@@ -202,7 +202,7 @@ class AgentService:
                     break
                 except LeaseExpired:  # the chosen host has just lost its lease
                     self.hosts.refresh()
-                    await self._directory.wait(name, min(until, self._now() + 0.05))
+                    await self._directory.wait(name, until, 0.05)
             if record.status != "placed":
                 # A failed start does not bring back the agent that it replaced.
                 with OutcomeTracker(may_be_applied=on_conflict == "replace"):
@@ -241,7 +241,7 @@ class AgentService:
         if present is not None and on_conflict != "replace" and present.host:
             return present.host, NO_LEASE  # the Raft group decides whether the name is taken
         while not self.hosts.rows:  # the cluster has just started
-            if not await self._directory.wait(name, min(until, self._now() + AGAIN_S)):
+            if not await self._directory.wait(name, until, AGAIN_S):
                 self.hosts.refresh()
             if self._now() >= until:
                 raise NotCommitted("no host of the cluster runs agents yet; nothing was changed")
@@ -436,8 +436,7 @@ class AgentService:
                 return await self.remote.state(name, record, limit, until)
             except NotCommitted:  # it may be moving
                 has_moved = self._directory.lookup(name) != record
-                deadline = min(until, self._now() + PLACEMENT_WAIT_S)
-                if not (has_moved or await self._directory.wait(name, deadline)):
+                if not (has_moved or await self._directory.wait(name, until, PLACEMENT_WAIT_S)):
                     raise
 
     def list(

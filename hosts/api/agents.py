@@ -34,6 +34,7 @@ from quorate.core.system.fence import unfenced
 from quorate.core.values.typed import UNTYPED, TypeForm, V
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter
+from quorate.hosts.agents.messaging.options import check_choice
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.model.classes import BUILT_IN
 from quorate.hosts.agents.model.hooks import AgentHooks
@@ -264,10 +265,10 @@ class Agents(PublicApi):
         """
         check_name(name)
         check_link(link, owner)
-        _one_of("on_conflict", on_conflict, POLICIES)
-        _one_of("on_orphan", on_orphan, ORPHANS)
+        check_choice("on_conflict", POLICIES, on_conflict)
+        check_choice("on_orphan", ORPHANS, on_orphan)
         if partition is not None:
-            _one_of("partition", partition, PARTITIONS)
+            check_choice("partition", PARTITIONS, partition)
         what: Any = cls
         if isinstance(cls, Blueprint):
             what = BUILT_IN
@@ -950,8 +951,3 @@ class Agents(PublicApi):
             Plain values, grouped by component.
         """
         return self._service.statistics()
-
-
-def _one_of(what: str, value: object, choices: tuple[str, ...]) -> None:
-    if value not in choices:
-        raise UsageError(f"{what}={value!r}: use one of {', '.join(choices)}")

@@ -113,16 +113,17 @@ class Findings:
 
     def rejection_of(self, host: str) -> str:
         """Return why the release of `host` cannot connect and what to do, or "" if it can."""
-        for report in self.reports.values():
-            if host in report.get("rejected", ()):
-                return report["rejected"][host]
-        return ""
+        return self._reported("rejected", host)
 
     def foreign_refusal(self, host: str) -> str:
         """Return the refusal that another cluster gives at the address of `host`, or ""."""
+        return self._reported("refusals", host)
+
+    def _reported(self, section: str, host: str) -> str:
+        """Return the first text about `host` in that section of a report, or ""."""
         for report in self.reports.values():
-            if host in report.get("refusals", ()):
-                return report["refusals"][host]
+            if host in report.get(section, ()):
+                return report[section][host]
         return ""
 
     def version(self, host: str) -> str | None:
@@ -312,10 +313,8 @@ def evaluate(found: Findings) -> dict[str, Any]:
         problems = [*_of_the_group(found), *_of_the_absent(found), *_of_links(found)]
         for host, report in sorted(found.reports.items()):
             problems += _of_host(found, host, report)
-            problems += _of_rivals(host, report)
-            problems += _of_certificates(host, report)
-            problems += _of_token_files(host, report)
-            problems += _of_persistent_errors(host, report)
+            for check in (_of_rivals, _of_certificates, _of_token_files, _of_persistent_errors):
+                problems += check(host, report)
         problems += _of_stores(found)
         problems += _of_request_ids(found)
         problems += _of_agents(found)

@@ -7,7 +7,7 @@ be delivered fails by its deadline.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -19,11 +19,10 @@ from quorate.core.errors import (
     AgentNotFound,
     NotFound,
     QuorateError,
-    Refused,
     Timeout,
     UsageError,
 )
-from quorate.core.group.rpc import Reply, answer
+from quorate.core.group.rpc import Reply
 from quorate.core.system.tasks import resolve
 from quorate.core.values import codec
 from quorate.hosts.agents.directory import host_overrides
@@ -83,9 +82,6 @@ class AgentRpc(TaskOwner):
         requests.handle(GONE, self._on_gone)
         requests.handle(STATE, self._on_state)
         requests.handle(SETTINGS, self._on_settings)
-
-    def _answer(self, work: Awaitable[Any], reply: Reply) -> None:
-        self._tasks.spawn(answer(work, reply))
 
     async def _ask(self, host: str, method: str, args: list[Any], until: float) -> Any:
         if not (left_s := self._left_s(until)):
@@ -151,8 +147,7 @@ class AgentRpc(TaskOwner):
         self, name: str, record: AgentRecord, limit: int, until: float
     ) -> dict[str, Any]:
         """Fetch the agent's stored state from its host. Raises `Unavailable`."""
-        answer: Any = await self._ask(record.host, STATE, [name, record.epoch, limit], until)
-        return cast("dict[str, Any]", answer)
+        return await self._ask(record.host, STATE, [name, record.epoch, limit], until)
 
     def _on_state(self, peer: str, args: list[Any], reply: Reply) -> None:
         self._answer(self._inspect_state(str(args[0]), int(args[1]), int(args[2])), reply)
@@ -192,17 +187,14 @@ class AgentRpc(TaskOwner):
             await self._ask(record.host, GONE, [record.name, record.life], until)
 
     def _on_gone(self, peer: str, args: list[Any], reply: Reply) -> None:
-        name = str(args[0])
-        life = int(args[1])
         until = self._now() + GONE_TIMEOUT_S
+        self._answer(self._wait_ended(str(args[0]), int(args[1]), until), reply)
 
-        async def work() -> bool:
-            while (found := self.parts.directory.lookup(name)) and found.life == life:
-                if not await self.parts.directory.wait(name, until):
-                    return False
-            return True
-
-        self._answer(work(), reply)
+    async def _wait_ended(self, name: str, life: int, until: float) -> bool:
+        while (found := self.parts.directory.lookup(name)) and found.life == life:
+            if not await self.parts.directory.wait(name, until):
+                return False
+        return True
 
     # --- hosts ------------------------------------------------------------------------------------
 
@@ -211,7 +203,9 @@ class AgentRpc(TaskOwner):
 
         None deletes an override. Raises `NotFound`, `UsageError`, `Unavailable`.
         """
-        _check_settings({name: value for name, value in change.items() if value is not None})
+        for name in ("labels", "capacity"):
+            if (entries := change.get(name)) is not None:
+                _check_setting(name, entries)
         self._group.own_loop.check()
         until = self._now() + self._group.seconds(timeout)
         await self.catch_up(until)
@@ -286,14 +280,13 @@ class AgentRpc(TaskOwner):
 
         self._answer(work(), reply)
 
-    async def drain(self, host: str, timeout: float | None) -> int:
+    async def drain(self, host: str, timeout: float) -> int:
         """Move all agents off a host, and wait until lookups here show their new locations.
 
         Raises `Timeout`, `NotFound`.
         """
-        seconds = self.context.settings.drain_timeout_s if timeout is None else timeout
-        until = self._now() + self._group.seconds(seconds)
-        await self.settings(host, {"draining": True}, seconds)
+        until = self._now() + self._group.seconds(timeout)
+        await self.settings(host, {"draining": True}, timeout)
         if host not in self.parts.hosts.rows:
             return 0
         with OutcomeTracker(may_be_applied=True):  # the host stays marked as draining
@@ -310,30 +303,23 @@ class AgentRpc(TaskOwner):
 async def _value_of(state: Any, key: str) -> Any:
     """Return the value of a key, or a description of the problem if it cannot be read."""
     try:
-        entry = await state.get_entry(key, level="local")
+        return (await state.get_entry(key, level="local")).value
     except QuorateError as error:
         return {"problem": str(error)}
-    return entry.value
 
 
-def _check_settings(change: dict[str, Any]) -> None:
-    for name, value in change.items():
-        if name == "draining":
-            if type(value) is not bool:
-                raise UsageError(f"draining must be true or false, not {value!r}")
-        elif name in ("labels", "capacity"):
-            wanted = str if name == "labels" else (int, float)
-            if not isinstance(value, dict) or len(cast("dict[str, Any]", value)) > LABELS_MAX:
-                raise UsageError(f"{name} must be a map of {LABELS_MAX} entries at most")
-            for key, one in cast("dict[Any, Any]", value).items():
-                if not isinstance(key, str) or not isinstance(one, wanted) or isinstance(one, bool):
-                    raise UsageError(
-                        f"invalid {name}[{key!r}] = {one!r}: names and label values must be "
-                        "strings, and capacities must be numbers"
-                    )
-                if not isinstance(one, str) and not one >= 0:
-                    raise UsageError(f"capacity[{key!r}] must not be below 0, got {one!r}")
-            if len(codec.encode_value(change[name])) > SETTING_MAX_BYTES:
-                raise UsageError(f"{name} must not exceed {SETTING_MAX_BYTES >> 10} KiB")
-        else:
-            raise Refused(f"a host has no setting {name!r}: use labels, capacity or draining")
+def _check_setting(name: str, entries: dict[Any, Any]) -> None:
+    """Raise `UsageError` unless the entries are valid as a host's labels or capacity."""
+    if len(entries) > LABELS_MAX:
+        raise UsageError(f"{name} must be a map of {LABELS_MAX} entries at most")
+    wanted = str if name == "labels" else (int, float)
+    for key, value in entries.items():
+        if not isinstance(key, str) or not isinstance(value, wanted) or isinstance(value, bool):
+            raise UsageError(
+                f"invalid {name}[{key!r}] = {value!r}: names and label values must be "
+                "strings, and capacities must be numbers"
+            )
+        if not isinstance(value, str) and not value >= 0:
+            raise UsageError(f"capacity[{key!r}] must not be below 0, got {value!r}")
+    if len(codec.encode_value(entries)) > SETTING_MAX_BYTES:
+        raise UsageError(f"{name} must not exceed {SETTING_MAX_BYTES >> 10} KiB")

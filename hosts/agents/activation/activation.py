@@ -26,7 +26,7 @@ from quorate.core.errors import (
     StartFailed,
     Timeout,
 )
-from quorate.core.system.tasks import resolve
+from quorate.core.system.tasks import resolve, retrieve_error, settle
 from quorate.core.values.codec import Malformed
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
 from quorate.hosts.agents.activation.failed_turns import label_error
@@ -49,9 +49,9 @@ from quorate.hosts.agents.model.lifecycle import (
     Status,
     next_status,
 )
-from quorate.hosts.agents.model.message import DEGRADED, Message, Sender, Work
+from quorate.hosts.agents.model.message import DEGRADED, Message, Work
 from quorate.hosts.agents.model.repeated_attempts import idempotent_attempt
-from quorate.hosts.agents.model.start_spec import Spec, meta_of
+from quorate.hosts.agents.model.start_spec import Spec
 from quorate.hosts.agents.model.turn import COMMITTED, COMMITTING, Turn, current_turn
 from quorate.hosts.user_code.failures import text_of
 
@@ -283,15 +283,6 @@ class Activation:
         return self.turn is not None or self.sharing.pending is not None
 
     @property
-    def caller(self) -> Sender | None:
-        turn = current_turn.get()
-        return None if turn is None or turn.activation is not self else turn.message.sender
-
-    @property
-    def meta(self) -> Any:
-        return meta_of(self.record.meta)
-
-    @property
     def queue(self) -> Collection[Message]:
         """The messages in the mailbox, in the order of their arrival."""
         return self.mailbox.queue
@@ -396,6 +387,11 @@ class Activation:
         """Resume sending and handling messages, because the agent may act again."""
         self.outbox.drain()
         resolve(self.wake_up)
+
+    def fail_start(self, error: StartFailed) -> None:
+        """Fail those who wait for the activation to come up, unless it has done so."""
+        settle(self.brought_up, error)
+        retrieve_error(self.brought_up)
 
     async def wait_holds(self) -> None:
         """Wait while another host may have the agent. Raises `Fenced` if it has left."""
@@ -576,9 +572,7 @@ class Activation:
                 waiting.append(turn.message)
             if task is not asyncio.current_task():
                 task.cancel()
-        if not self.brought_up.done():
-            self.brought_up.set_exception(StartFailed(f"agent {self.name!r} left this host"))
-            self.brought_up.exception()  # mark it as retrieved, in case nobody awaits it
+        self.fail_start(StartFailed(f"agent {self.name!r} left this host"))
         if hasattr(self, "state"):
             self.state.close()
         waiting += self.mailbox.take_all()

@@ -226,7 +226,7 @@ class Activations:
         cause = as_agent_error(error)
         if isinstance(cause, Fenced) or activation.status is Status.GONE:
             is_lease_late = activation.alive and not activation.holds
-            self.lose(activation, LifecycleEvent.LOST)
+            self.lose(activation)
             if is_lease_late and activation.turns:  # no new binding would repeat the failed hook
                 self._activate_if_wanted(activation.record)
             return
@@ -236,9 +236,7 @@ class Activations:
         failed.__cause__ = cause
         # Before any hook has run, the state was only out of reach, so the caller may retry.
         is_transient = isinstance(cause, NotCommitted) and not (starting or activation.turns)
-        if not activation.brought_up.done():
-            activation.brought_up.set_exception(failed)
-            activation.brought_up.exception()
+        activation.fail_start(failed)
         activation.become(LifecycleEvent.BROKE)
         self._remove(activation)
         for message in activation.drop(LifecycleEvent.LOST):
@@ -330,17 +328,14 @@ class Activations:
         self._remove(activation)
         if activation.status is not Status.STOPPING:
             activation.become(LifecycleEvent.STOPS)
+        why = f"agent {activation.name!r} died: {reason}"
         for message in activation.drop(None):
-            self._tell_dead(activation.name, message, reason)
+            if message.kind == "tell":
+                self.on_dead(activation.name, message, why)
+                message.ended = True
+            else:
+                message.fail(AgentNotFound(why))
         self._spawn(self._last_words(activation, reason))
-
-    def _tell_dead(self, name: str, message: Message, reason: str) -> None:
-        why = f"agent {name!r} died: {reason}"
-        if message.kind == "tell":
-            self.on_dead(name, message, why)
-            message.ended = True
-        else:
-            message.fail(AgentNotFound(why))
 
     async def _last_words(self, activation: Activation, reason: str) -> None:
         await activation.wait_ended()
@@ -378,12 +373,11 @@ class Activations:
         await self.wait_for_arrival(activation.name, watchers)
         await self._stop_binding(activation, reason)
 
-    def lose(self, activation: Activation, happening: LifecycleEvent = LifecycleEvent.LOST) -> None:
+    def lose(self, activation: Activation) -> None:
         """End an activation that this host no longer owns, and reroute its waiting messages."""
         self._counts["lost"] += 1
         self._remove(activation)
-        waiting = activation.drop(happening)
-        self.send_back(activation.name, waiting)
+        self.send_back(activation.name, activation.drop(LifecycleEvent.LOST))
 
     def send_back(self, name: str, messages: Iterable[Message]) -> None:
         """Reroute messages that did not start here to the agent's current host."""

@@ -8,6 +8,7 @@ name.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
@@ -185,11 +186,12 @@ class Directory:
         """Wake all waiters, so that they check again."""
         self._changed.notify_all()
 
-    async def wait(self, name: str, until: float) -> bool:
+    async def wait(self, name: str, until: float, wait_max_s: float = math.inf) -> bool:
         """Wait for the next change of the name or the hosts. Returns False at `until`
-        (monotonic).
+        (monotonic), or after `wait_max_s` seconds.
         """
-        left_s = until - self._group.clock.monotonic()
+        now = self._group.clock.monotonic()
+        left_s = min(until, now + wait_max_s) - now
         if left_s <= 0:
             return False
         if self.is_in_backlog(name):

@@ -103,7 +103,9 @@ class HostLease(TaskOwner):
         if self._now() < self._valid_until:
             return True
         if self.state == "held":
-            self._become_doubtful()
+            self._counts["doubtful"] += 1
+            self._doubtful_since = self._now()
+            self._become("doubtful")
         return False
 
     @property
@@ -400,11 +402,6 @@ class HostLease(TaskOwner):
         """Check that the lease still exists, after a snapshot skipped log entries."""
         if self.lease and self._group.machine.lease(self.lease) is None and not self._joining:
             self.on_gone([self.lease])
-
-    def _become_doubtful(self) -> None:
-        self._counts["doubtful"] += 1
-        self._doubtful_since = self._now()
-        self._become("doubtful")
 
     def _become(self, state: str) -> None:
         self.state = state

@@ -5,8 +5,9 @@ Each host publishes a row that is attached to its lease, and that disappears whe
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final, NamedTuple, cast
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import UsageError
 from quorate.core.group.group import Group
@@ -59,18 +60,11 @@ def read_row(data: bytes) -> HostRow | None:
     """Decode a row. Returns None if it is unreadable, for example because it is from a newer
     release.
     """
-    try:
+    with suppress(UsageError, TypeError):  # undecodable, or a field without a default is missing
         plain: Any = codec.decode_value(data)
-    except UsageError:
-        return None
-    if not isinstance(plain, dict):
-        return None
-    known = cast("dict[str, Any]", plain)
-    fields = {name: known[name] for name in HostRow._fields if name in known}
-    try:
-        return HostRow(**fields)
-    except TypeError:  # a field without a default is missing
-        return None
+        if isinstance(plain, dict):
+            return HostRow(**{name: plain[name] for name in HostRow._fields if name in plain})
+    return None
 
 
 def missing_class(rows: Iterable[HostRow], record: AgentRecord) -> str:
@@ -104,7 +98,8 @@ class AgentHosts:
     def __init__(self, group: Group, is_up: Callable[[str], bool]) -> None:
         self._group = group
         self._is_up = is_up
-        self._rows: dict[str, HostRow] = {}
+        self.rows: dict[str, HostRow] = {}
+        """Every host that runs agents, by id."""
         self._alive: dict[int, str] = {}
         self._former: dict[str, HostRow] = {}
         """The last rows of the hosts that have lost their leases and are still connected."""
@@ -120,17 +115,14 @@ class AgentHosts:
         if machine.revision == self._checked_at:
             return False
         self._checked_at = machine.revision
-        rows: dict[str, HostRow] = {}
-        for record in machine.kv_range(prefix=PREFIX, ns=NAMESPACE, limit=HOSTS_MAX):
-            row = read_row(record.value)
-            if row is not None:
-                rows[row.id] = row
-        if rows == self._rows:
+        records = machine.kv_range(prefix=PREFIX, ns=NAMESPACE, limit=HOSTS_MAX)
+        rows = {row.id: row for record in records if (row := read_row(record.value))}
+        if rows == self.rows:
             return False
-        for row in self._rows.values():
+        for row in self.rows.values():
             self._remember(row)
         self._former = {host: row for host, row in self._former.items() if host not in rows}
-        self._rows = rows
+        self.rows = rows
         self._alive = {row.lease: row.id for row in rows.values()}
         self.changes += 1
         self.changed.notify()
@@ -141,7 +133,7 @@ class AgentHosts:
         for lease in leases:
             host = self._alive.pop(lease, None)
             if host is not None:
-                self._remember(self._rows.pop(host))
+                self._remember(self.rows.pop(host))
                 self.changes += 1
                 self.changed.notify()
 
@@ -159,20 +151,15 @@ class AgentHosts:
 
     def missing_class(self, record: AgentRecord) -> str:
         """Return the cause and the remedy if no host has the agent's class; otherwise ""."""
-        return "" if self.unavailable_for(record) else missing_class(self._rows.values(), record)
+        return "" if self.unavailable_for(record) else missing_class(self.rows.values(), record)
 
     def is_alive(self, lease: int) -> bool:
         """Whether a host runs agents under this lease, as far as is known here."""
         return lease in self._alive
 
-    @property
-    def rows(self) -> Mapping[str, HostRow]:
-        """Every host that runs agents, by id."""
-        return self._rows
-
     def last_rows(self) -> Iterable[HostRow]:
         """Return all rows, and the last ones of the connected hosts that have lost their leases."""
-        return (self._former | self._rows).values()
+        return (self._former | self.rows).values()
 
     def get(self, host: str) -> HostRow | None:
-        return self._rows.get(host)
+        return self.rows.get(host)

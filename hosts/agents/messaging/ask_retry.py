@@ -19,7 +19,7 @@ from quorate.core.calls.background_calls import BackgroundWork, call_context, re
 from quorate.core.calls.retry import OutcomeTracker, Retry
 from quorate.core.errors import Cancelled, OutcomeUnknown, Overloaded, Unavailable
 from quorate.core.overload_errors import RAISED_IN
-from quorate.core.system.tasks import start_task
+from quorate.core.system.tasks import resolve, settle, start_task
 from quorate.core.values.value_checks import are_simple
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, was_attempt
 from quorate.hosts.agents.messaging.cancellation import renewed
@@ -178,7 +178,7 @@ class AskRetry:
             if self.is_backing_off or self.sent is None:
                 self._end_cancelled()
             return was_pending
-        self._try_no_more()
+        self.stop_retrying()
         return self.future.cancel()
 
     async def give_up(self) -> None:
@@ -189,7 +189,7 @@ class AskRetry:
             self.cancel()
             await asyncio.wait([outcome])
             return
-        self._try_no_more()
+        self.stop_retrying()
         if self.sent is not None:
             await self.sent.give_up()
 
@@ -202,24 +202,21 @@ class AskRetry:
             self._end_cancelled()
 
     def _end_cancelled(self) -> None:
-        self._try_no_more()
+        self.stop_retrying()
         text = f"agent {self.target!r}, {self.method}: it was cancelled"
         is_unknown = self.outcome.may_be_applied
         self.end(OutcomeUnknown(text, request_id=self.id) if is_unknown else Cancelled(text))
 
-    def _try_no_more(self) -> None:
+    def stop_retrying(self) -> None:
         if self.task is not None:
             self.task.cancel()
 
     def end(self, error: BaseException | None, value: Any = None) -> None:
         """Report the outcome to the caller. Later calls do nothing."""
-        future = self.future
-        if future is None or future.done():
-            return
         if error is None:
-            future.set_result(value)
-        else:
-            future.set_exception(error)
+            resolve(self.future, value)
+        elif self.future is not None:
+            settle(self.future, error)
 
 
 @dataclass(eq=False, repr=False)
@@ -327,8 +324,7 @@ class AskRetries:
     def stop(self) -> None:
         """Stop retrying, and fail the pending calls. Safe to call twice."""
         for call in list(self._calls):
-            if call.task is not None:
-                call.task.cancel()
+            call.stop_retrying()
             text = f"agent {call.target!r}, {call.method}: the host stopped before it was answered"
             call.end(OutcomeUnknown(text, request_id=call.id))
 

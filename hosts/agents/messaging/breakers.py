@@ -80,9 +80,7 @@ class Breakers:
 
     def on_timeout(self, destination: Destination, timeout_s: float, now: float) -> None:
         """Record a call that got no answer within `timeout_s`."""
-        failures = self.failing.get(destination)
-        if failures is None:
-            failures = self.failing[destination] = _Failures(now)
+        failures = self.failing.setdefault(destination, _Failures(now))
         failures.last_at = now
         failures.count += 1
         failures.timeout_s = max(failures.timeout_s, round(timeout_s, 6))

@@ -24,7 +24,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core.calls.retry import backoff_s
 from quorate.core.errors import CircularAsk
@@ -168,22 +168,23 @@ class DeadlockDetector:
 
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
         """Handle a probe from another host. Raises `ProtocolError` if it is malformed."""
-        path, askers = message.get("path"), message.get("askers")
-        strings = [message.get(name) for name in ("at", "host", "agent")]
-        if (
-            not isinstance(path, list)
-            or not isinstance(askers, list)
-            or not askers
-            or not all(
-                isinstance(name, str)
-                for name in (*cast("list[Any]", path), *cast("list[Any]", askers), *strings)
-            )
-            or not isinstance(message.get("id"), int)
-            or not 0 < len(cast("list[Any]", path)) <= PATH_NAMES_MAX
-        ):
-            raise ProtocolError(f"host {peer!r} sent a malformed probe")
-        self._arriving.append(message)
-        self._follow()
+        match message:
+            case {
+                "at": str(),
+                "host": str(),
+                "agent": str(),
+                "id": int(),
+                "path": [*path],
+                "askers": [*askers],
+            } if (
+                askers
+                and 0 < len(path) <= PATH_NAMES_MAX
+                and all(isinstance(name, str) for name in path + askers)
+            ):
+                self._arriving.append(message)
+                self._follow()
+            case _:
+                raise ProtocolError(f"host {peer!r} sent a malformed probe")
 
     def _arrive(self, probe: dict[str, Any]) -> None:
         """Handle a probe at an agent that the last agent on its path waits for."""

@@ -6,7 +6,8 @@ those in `KEPT_HERE` are sent with the message.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from quorate.core.calls.retry import retry_of
@@ -29,13 +30,11 @@ def _seconds(value: Any) -> float:
     return float(value)
 
 
-def _one_of(name: str, *choices: str) -> Callable[[Any], str]:
-    def check(value: Any) -> str:
-        if value not in choices:
-            raise UsageError(f"{name}={value!r}: use one of {', '.join(choices)}")
-        return str(value)
-
-    return check
+def check_choice(name: str, choices: Sequence[str], value: object) -> str:
+    """Return the value of the argument `name`. Raises `UsageError` unless it is a choice."""
+    if value not in choices:
+        raise UsageError(f"{name}={value!r}: use one of {', '.join(choices)}")
+    return str(value)
 
 
 def _pieces(value: Any) -> int:
@@ -64,13 +63,13 @@ def _request_id(value: Any) -> str:
 
 CHECKS: Final[dict[str, Callable[[Any], Any]]] = {
     "timeout": _seconds,
-    "consistency": _one_of("consistency", "strong", "session", "eventual"),
-    "delivery": _one_of("delivery", *DELIVERIES),
-    "priority": _one_of("priority", "high", "normal", "low"),
+    "consistency": partial(check_choice, "consistency", ("strong", "session", "eventual")),
+    "delivery": partial(check_choice, "delivery", DELIVERIES),
+    "priority": partial(check_choice, "priority", ("high", "normal", "low")),
     "request_id": _request_id,
     "retry": retry_of,
     "after": _pieces,
-    "on_cancel": _one_of("on_cancel", "stop", "finish"),
+    "on_cancel": partial(check_choice, "on_cancel", ("stop", "finish")),
     MIN_VERSION: _version,
 }
 

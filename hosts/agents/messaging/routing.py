@@ -382,7 +382,7 @@ class MessageRouter(TaskOwner):
         times = max((message.times_back for message in hold.returned), default=0)
         if times > 1:
             wait_s = backoff_s(times - 1, AGAIN_S, AGAIN_MAX_S)
-            await self._directory.wait(target, min(until, self._now() + wait_s))
+            await self._directory.wait(target, until, wait_s)
 
     async def _place(self, target: str, hold: HeldMessages, until: float) -> tuple[str, int]:
         """Return the agent's reachable (host, epoch), or ("", 0) if the lookup must be repeated.
@@ -429,7 +429,7 @@ class MessageRouter(TaskOwner):
                 raise Partitioned(
                     f"agent {target!r}: this host cannot reach a majority or the agent's host"
                 )
-            await directory.wait(target, min(until, self._now() + CHECK_AGAIN_S))
+            await directory.wait(target, until, CHECK_AGAIN_S)
             return "", 0
         return host, record.epoch
 

@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
@@ -32,11 +31,11 @@ from quorate.core.errors import (
     QuorateError,
     Refused,
     Timeout,
-    UsageError,
 )
 from quorate.core.group.rpc import Reply, answer
 from quorate.core.structures.dicts import totals
 from quorate.hosts.agents.directory.directory import Location
+from quorate.hosts.agents.messaging.options import check_choice
 from quorate.hosts.agents.migration.quiesce import (
     STREAMS_SHARE,
     checkpoint_of,
@@ -123,8 +122,8 @@ class MigrationSource(TaskOwner):
         that outlast their share of the timeout are ended. Otherwise the agent stays. With `life`,
         another incarnation raises `Refused`.
         """
-        if strategy is not None and strategy not in CHOICES["migration"]:
-            raise UsageError(f"strategy={strategy!r}: use one of {', '.join(CHOICES['migration'])}")
+        if strategy is not None:
+            check_choice("strategy", CHOICES["migration"], strategy)
         until = self._now() + self._group.seconds(timeout)
         is_fresh = False
         while True:
@@ -151,7 +150,7 @@ class MigrationSource(TaskOwner):
                     return location
                 continue
             if not self._directory.runs(record):
-                await self._wait_for_change(name, until, 0.2)
+                await self._directory.wait(name, until, 0.2)
                 continue
             order = [name, to, strategy, int(left_s * 1000)]
             if life or not interrupts:
@@ -159,7 +158,7 @@ class MigrationSource(TaskOwner):
             answer: Any = await self._group.requests.ask(record.host, MOVE, order, left_s)
             if answer is not None:
                 return Location(str(answer[0]), int(answer[1]), "active")
-            await self._wait_for_change(name, until, AGAIN_S)
+            await self._directory.wait(name, until, AGAIN_S)
 
     async def _by(self, until: float, name: str, work: Coroutine[Any, Any, Any]) -> Location | None:
         """Wait for a move until the caller's deadline. An unknown binding is still resolved
@@ -170,9 +169,6 @@ class MigrationSource(TaskOwner):
         if not done or task.cancelled():  # a stopping host must not cancel the caller
             raise OutcomeUnknown(f"agent {name!r}: the outcome of the move is not known yet")
         return task.result()
-
-    async def _wait_for_change(self, name: str, until: float, wait_max_s: float) -> None:
-        await self._directory.wait(name, min(until, self._now() + wait_max_s))
 
     def _on_move(self, peer: str, args: list[Any], reply: Reply) -> None:
         name, to, strategy, left_ms, *options = args
@@ -246,7 +242,7 @@ class MigrationSource(TaskOwner):
         if name in self._moving or current is None or current.epoch != record.epoch:
             if not interrupts:  # rebalancing gives way
                 raise Refused(f"agent {name!r} is being moved already")
-            await self._wait_for_change(name, until, AGAIN_S)
+            await self._directory.wait(name, until, AGAIN_S)
             return None
         self.on_step(name, "asked")
         self._moving[name] = to
@@ -279,7 +275,7 @@ class MigrationSource(TaskOwner):
             is_binding = True
             bound = await self._bind(record, row, until)
         except BaseException as error:
-            await self._stay(record, activation, to)
+            self._stay(record, activation, to)
             if isinstance(error, OutcomeUnknown) and not is_binding:
                 raise NotCommitted(f"agent {name!r} was not moved: {error}") from error
             raise
@@ -299,7 +295,7 @@ class MigrationSource(TaskOwner):
             comes = to == self.context.host_id or self.context.is_up(to)
             if not comes or self._now() >= max_wait:
                 break
-            await self._wait_for_change(record.name, max_wait, AGAIN_S)
+            await self._directory.wait(record.name, max_wait, AGAIN_S)
             self.check_hosts()
         if row is None:
             raise NotFound(
@@ -362,7 +358,7 @@ class MigrationSource(TaskOwner):
             raise NotCommitted(f"agent {record.name!r} was not moved: {error}") from error
         raise error
 
-    async def _stay(self, record: AgentRecord, activation: Activation | None, to: str) -> None:
+    def _stay(self, record: AgentRecord, activation: Activation | None, to: str) -> None:
         """Resume the agent after an abandoned move, unless this host no longer runs it."""
         name = record.name
         self._counts["stayed"] += 1
@@ -370,11 +366,10 @@ class MigrationSource(TaskOwner):
         if activation is not None and self._live.get(name) is activation:
             activation.advance_move(NO_MOVE)
         self.inbox.answer_flushes(name)
-        self._spawn_quietly(self._tell_forget(to, name, record.life))
-
-    async def _tell_forget(self, to: str, name: str, life: int) -> None:
-        with suppress(QuorateError):  # the target drops it when the agent is next bound elsewhere
-            await self._group.requests.ask(to, FORGET, [name, life], CALL_TIMEOUT_S)
+        # If this fails, the target drops the checkpoint when the agent is next bound elsewhere.
+        self._spawn_quietly(
+            self._group.requests.ask(to, FORGET, [name, record.life], CALL_TIMEOUT_S)
+        )
 
     def on_rebound(self, activation: Activation, record: AgentRecord) -> None:
         """Handle a later binding of an agent that is active here."""

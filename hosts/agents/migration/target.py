@@ -7,13 +7,14 @@ abandons the move.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import NotCommitted, Refused
-from quorate.core.group.rpc import Reply, answer
+from quorate.core.group.rpc import Reply
+from quorate.core.system.tasks import answers_of
 from quorate.core.values import codec
 from quorate.hosts.agents.messaging.route_flushes import FLUSH_TIMEOUT_S
 from quorate.hosts.agents.model.task_owner import TaskOwner
@@ -59,9 +60,6 @@ class MigrationTarget(TaskOwner):
         requests.handle(COVER, self._on_cover)
         requests.handle(FORGET, self._on_forget)
         requests.handle(CONFIRM, self._on_confirm)
-
-    def _answer(self, work: Awaitable[Any], reply: Reply) -> None:
-        self._tasks.spawn(answer(work, reply))
 
     def _on_cover(self, peer: str, args: list[Any], reply: Reply) -> None:
         (token,) = args
@@ -111,11 +109,7 @@ class MigrationTarget(TaskOwner):
 
         A host that fails or does not answer in time is not waited for.
         """
-        ask = self._group.requests.ask
-        answers = (
-            ask(host, CONFIRM, [name, epoch], 2 * FLUSH_TIMEOUT_S) for host in self.parts.hosts.rows
-        )
-        await asyncio.gather(*answers, return_exceptions=True)
+        await self._ask_to_confirm(self.parts.hosts.rows, [name, epoch], 2 * FLUSH_TIMEOUT_S)
 
     async def dismiss_senders(self) -> None:
         """Wait until the other hosts send nothing more here, and have the answers to their asks.
@@ -124,12 +118,17 @@ class MigrationTarget(TaskOwner):
         0.4.0 confirms without holding its messages.
         """
         context = self.context
-        args = [ALL_AGENTS, self._group.machine.revision]
         timeout_s = max(DISMISS_MIN_S, min(2 * FLUSH_TIMEOUT_S, context.departure.left_s))
         peers = (host for host in context.members() if host != context.host_id)
-        ask = self._group.requests.ask
-        answers = (ask(host, CONFIRM, args, timeout_s) for host in peers if context.is_up(host))
-        await asyncio.gather(*answers, return_exceptions=True)
+        args = [ALL_AGENTS, self._group.machine.revision]
+        await self._ask_to_confirm(filter(context.is_up, peers), args, timeout_s)
+
+    async def _ask_to_confirm(
+        self, hosts: Iterable[str], args: list[Any], timeout_s: float
+    ) -> None:
+        await answers_of(
+            hosts, lambda host: self._group.requests.ask(host, CONFIRM, args, timeout_s)
+        )
 
     def _on_confirm(self, peer: str, args: list[Any], reply: Reply) -> None:
         name, epoch = args

@@ -18,7 +18,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.core import errors
@@ -31,6 +30,7 @@ from quorate.core.overload_errors import (
     MailboxTimeout,
     OverloadTimeout,
 )
+from quorate.core.structures.tuples import maker
 from quorate.core.values import codec
 from quorate.core.values.typed.details import MarkedValue, unmarked
 from quorate.core.values.value_checks import is_simple, writable
@@ -112,8 +112,7 @@ class MessageEnvelope(NamedTuple):
     options: dict[str, Any] | None
 
 
-_new_tuple: Final = cast(Any, tuple).__new__
-unpack_message: Final[Callable[[Envelope], MessageEnvelope]] = partial(_new_tuple, MessageEnvelope)
+unpack_message: Final[Callable[[Any], MessageEnvelope]] = maker(MessageEnvelope)
 """Names the fields of an ASK or a TELL. Unlike `_make`, it adds no Python call to each message."""
 
 KIND_INDEX: Final = 0

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Coroutine
 from typing import TYPE_CHECKING, Any
 
+from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
 from quorate.core.system.tasks import retrieve_error
 
@@ -35,6 +36,10 @@ class TaskOwner[G: GroupTransport = Group]:
         task = self._tasks.spawn(work)
         task.add_done_callback(retrieve_error)
         return task
+
+    def _answer(self, work: Awaitable[object], reply: Reply) -> None:
+        """Answer a peer's request in a task, with the result or the error of `work`."""
+        self._tasks.spawn(answer(work, reply))
 
     def stop(self) -> None:
         self._stopped = True

@@ -17,6 +17,11 @@ def same_revision(record: KvRecord, ns: str) -> commands.Command:
     return commands.compare(record.key, "mod", "=", record.mod_revision, ns)
 
 
+def same_version(record: KvRecord, ns: str) -> commands.Command:
+    """Return the condition that a row still has the version that was read."""
+    return commands.compare(record.key, "version", "=", record.version, ns)
+
+
 def still_absent(key: str, ns: str) -> commands.Command:
     """Build the comparison that fails if the key exists."""
     return commands.compare(key, "exists", "=", False, ns)
@@ -46,5 +51,4 @@ async def transact(
     group: GroupTransport, txn: commands.Command, size_bytes: int, timeout: float | None, what: str
 ) -> bool:
     """Propose a transaction like `propose_or_raise`, and return whether its comparisons held."""
-    _, _, answer = await group.propose(txn, size_bytes, timeout)
-    return bool(results.raise_for(answer, what)[1])
+    return bool((await propose_or_raise(group, txn, size_bytes, timeout, what))[1])

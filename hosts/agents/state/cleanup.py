@@ -105,7 +105,7 @@ class Cleanup(TaskOwner):
             return
         core = (await self._shared.ready(self._now() + CALL_S)).core
         if core.plane.strong.has_any(core.name):
-            await self._clean_strong(core, scope)
+            await self._clean_strong(scope)
         if core.is_home(scope + "/"):
             await self._clean_local(core, scope)
             return
@@ -114,7 +114,7 @@ class Cleanup(TaskOwner):
             return
         raise _nobody(scope)
 
-    async def _clean_strong(self, core: Keyspace, scope: str) -> None:
+    async def _clean_strong(self, scope: str) -> None:
         prefix = scope + "/"
         more = bool(self._group.machine.kv_range(prefix=prefix, ns=NAMESPACE, limit=1))
         while more:
@@ -145,9 +145,9 @@ class Cleanup(TaskOwner):
     # --- requests from hosts that do not own the keys ---------------------------------------------
 
     def _on_clean(self, peer: str, args: list[Any], reply: Reply) -> None:
-        self._tasks.spawn(self._answer(args, reply))
+        self._tasks.spawn(self._answer_clean(args, reply))
 
-    async def _answer(self, args: list[Any], reply: Reply) -> None:
+    async def _answer_clean(self, args: list[Any], reply: Reply) -> None:
         try:
             scope = str(args[0])
             core = (await self._shared.ready(self._now() + CALL_S)).core
