@@ -20,7 +20,7 @@ from typing import Any, Final, cast
 from weakref import WeakKeyDictionary
 
 from quorate.core.system import platform
-from quorate.core.system.tasks import close_coroutine, shield
+from quorate.core.system.tasks import close_coroutine, resolve, shield
 from quorate.hosts.user_code.event_loop_affinity import needs_loop
 
 THREADS_MAX: Final = 4096
@@ -144,11 +144,8 @@ def abandoned_threads() -> Generator[list[asyncio.Future[None]]]:
         The future is done when the function has returned.
     """
     found: list[asyncio.Future[None]] = []
-    token = _abandoned.set(found)
-    try:
+    with _abandoned.set(found):
         yield found
-    finally:
-        _abandoned.reset(token)
 
 
 def _outcome(fn: Callable[..., Any], args: tuple[Any, ...]) -> Outcome:
@@ -176,7 +173,7 @@ async def _wait_for_thread(loop: asyncio.AbstractEventLoop, call: Callable[[], O
 
     def notify(_: object) -> None:
         with suppress(RuntimeError):  # the loop is closed
-            loop.call_soon_threadsafe(lambda: ended.done() or ended.set_result(None))
+            loop.call_soon_threadsafe(resolve, ended)
 
     work = _executors.get(loop, _threads.submit)(call)
     work.add_done_callback(notify)

@@ -70,10 +70,7 @@ class OwnerLeases(TaskOwner[GroupTransport]):
         `Unavailable`.
         """
         self._check(owner)
-        holding = self._held.get(owner)
-        if holding is None:
-            holding = self._held[owner] = _Holding(self._text(owner))
-            self._follow(owner)
+        holding = self._held.get(owner) or self._follow(owner)
         if holding.lease is not None and not holding.lease.lost:
             return holding.lease
         if holding.granting is None or holding.granting.done():
@@ -99,23 +96,22 @@ class OwnerLeases(TaskOwner[GroupTransport]):
                 run_link(agents, name, session, lease_owner(lease.id), page)
             )
 
-    def _text(self, owner: Owner) -> str:
-        if isinstance(owner, Session):
-            self._sessions += 1
-            return stop_reasons.session_text(self._sessions, self._host_id)
-        return stop_reasons.task_text(owner.get_name(), self._host_id)
-
     def _check(self, owner: Owner) -> None:
         over = owner.closed if isinstance(owner, Session) else owner.done()
         if over or self._stopped:
             what = "session" if isinstance(owner, Session) else f"task {owner.get_name()!r}"
             raise OwnerDead(f"the {what} has ended, so it cannot own an agent")
 
-    def _follow(self, owner: Owner) -> None:
+    def _follow(self, owner: Owner) -> _Holding:
+        """Register a new owner, whose end revokes its lease."""
         if isinstance(owner, Session):
+            self._sessions += 1
+            text = stop_reasons.session_text(self._sessions, self._host_id)
             owner.when_closed(lambda: self._end(owner))
         else:
+            text = stop_reasons.task_text(owner.get_name(), self._host_id)
             owner.add_done_callback(self._on_task_done)
+        return self._held.setdefault(owner, _Holding(text))
 
     async def _grant(self, holding: _Holding, timeout_s: float) -> Lease:
         lease = await self.granted.grant(self._ttl_s, timeout=timeout_s)

@@ -358,10 +358,9 @@ class Deliveries(TaskOwner):
         self._refresh(delivery)
         delivery.needs_space = isinstance(error, StorageFull)
         turn = attempt.turn
-        error_log = self._context.error_log
         attempt.turn = None  # the turn's message refers to the attempt
         if error is None:
-            error_log.succeeded(self._subject(delivery))
+            self._context.error_log.succeeded(self._subject(delivery))
             self._counts["done"] += turn is not None
             self._put_off(delivery)
         elif turn is not None and not delivery.why_dead and counts(turn, error):

@@ -50,6 +50,7 @@ from quorate.hosts.agents.model.durable_message import (
 from quorate.hosts.agents.model.envelope import decode_call
 from quorate.hosts.agents.model.log_context import working
 from quorate.hosts.agents.model.message import BEHIND, MIN_VERSION, NO_CODE, Message, Sender, Work
+from quorate.hosts.agents.model.transactions import same_version
 from quorate.hosts.agents.model.turn import COMMITTED, HELD, RUNNING, Turn, current_turn
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key
@@ -238,17 +239,19 @@ class DurableMessages(Deliveries):
             self._fill(name, line_of(str(key)))
 
     def _standing(self, record: AgentRecord) -> Mapping[Key, int]:
-        found: dict[Key, int] = {}
-        mine = f"{record.name}*"
+        lines = self._stored_lines(f"{record.name}*")
+        heads = (next(self._pending(line, "", PAGE_ROWS), None) for line in lines)
+        return dict.fromkeys(filter(None, heads), AT_ONCE_MS)
+
+    def _stored_lines(self, prefix: str) -> Iterator[str]:
+        """Yield each line that has rows under the prefix, with one read for each."""
         start = ""
         while page := self._group.machine.kv_range(
-            prefix=mine, start=start, ns=AGENT_MESSAGES, limit=1
+            prefix=prefix, start=start, ns=AGENT_MESSAGES, limit=1
         ):
             line = line_of(page[0].key)
-            if key := next(self._pending(line, "", PAGE_ROWS), None):
-                found[key] = AT_ONCE_MS
+            yield line
             start = line[:-1] + NEXT_AGENT
-        return found
 
     def _read_message(self, key: Key) -> DurableMessage | None:
         """Return the stored message, or None if it is not pending."""
@@ -439,11 +442,8 @@ class DurableMessages(Deliveries):
     async def _tidy(self) -> None:
         """On the leader, clean up each line and the dead letters."""
         try:
-            start = ""
-            while page := self._group.machine.kv_range(start=start, ns=AGENT_MESSAGES, limit=1):
-                line = line_of(page[0].key)
+            for line in self._stored_lines(""):
                 await self._tidy_messages(line)
-                start = line[:-1] + NEXT_AGENT
                 await asyncio.sleep(0)
             await self._tidy_stops()
             await self.dead_letters.trim()
@@ -486,7 +486,7 @@ class DurableMessages(Deliveries):
             rows = machine.kv_rows(f"{stop.key}*", AGENT_MESSAGES, step=PAGE_ROWS)
             if not any(row.mod_revision < stop.mod_revision and waits(row.value) for row in rows):
                 command = commands.txn(
-                    [commands.compare(stop.key, "version", "=", stop.version, ns=STOPPED_AGENTS)],
+                    [same_version(stop, STOPPED_AGENTS)],
                     [commands.delete(stop.key, STOPPED_AGENTS)],
                 )
                 with self._context.error_log.attempt(CLEANUP):

@@ -102,16 +102,21 @@ class Reminders(Deliveries):
                 metadata.keep(self._group, activation, turn, present, policy)
             return
         metadata.keep(self._group, activation, turn, Reminder(id_, *wanted, encoded), policy)
-        _mark(turn.marks, ["remind", id_, wanted.due_ms, wanted.period_ms, encoded])
-        turn.on_closed.append(lambda: self._load_again((activation.name,)))
+        self._mark(turn, ["remind", id_, *wanted, encoded])
 
     async def forget(self, activation: Activation, id_: str) -> None:
         """Cancel a reminder, if it exists, in this turn's commit. Raises `UsageError`."""
         turn = open_turn(activation, "forget()")
         if self._shown(activation.name, due_times.check_id(id_), turn.marks) is None:
             return
-        _mark(turn.marks, ["forget", id_])
-        turn.on_closed.append(lambda: self._load_again((activation.name,)))
+        self._mark(turn, ["forget", id_])
+
+    def _mark(self, turn: Turn, mark: Mark) -> None:
+        """Replace the turn's earlier change of the same reminder, and reschedule after the turn."""
+        marks = turn.marks
+        marks[:] = [m for m in marks if not (m[0] in ("remind", "forget") and m[1] == mark[1])]
+        marks.append(mark)
+        turn.on_closed.append(lambda: self._load_again((turn.activation.name,)))
 
     def of(self, activation: Activation) -> list[Waiting]:
         """Return an agent's reminders sorted by ID, including the current turn's changes."""
@@ -214,9 +219,3 @@ async def fire(turn: Turn, agent: AgentHooks, fired: Fired, data: Any, brought: 
     with current_firing.set(fired), working(holder, "on_reminder", brought, id_):
         turn.advance(RUNNING)
         await agent.on_reminder(fired.id, data)
-
-
-def _mark(marks: list[Mark], mark: Mark) -> None:
-    """Add a mark, replacing the turn's earlier marks for the same reminder."""
-    marks[:] = [m for m in marks if not (m[0] in ("remind", "forget") and m[1] == mark[1])]
-    marks.append(mark)

@@ -33,7 +33,7 @@ from quorate.hosts.agents.model.durable_message import (
     read_message,
     target_of,
 )
-from quorate.hosts.agents.model.transactions import transact
+from quorate.hosts.agents.model.transactions import same_version, transact
 from quorate.hosts.user_code.value_validation import loaded
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ class StoredDeadLetters:
         """Make a message a dead letter, unless it was handled meanwhile."""
         written = _rewritten(row, message, why)
         command = commands.txn(
-            [_unchanged(row)],
+            [same_version(row, AGENT_MESSAGES)],
             [
                 commands.put(row.key, written, ns=AGENT_MESSAGES),
                 list_as_dead(message, row.key, ""),
@@ -104,7 +104,7 @@ class StoredDeadLetters:
             if sizes[owner] <= durable_message.DEAD_BYTES_MAX:
                 continue
             command = commands.txn(
-                [_unchanged(record)],
+                [same_version(record, AGENT_MESSAGES)],
                 [commands.delete(key, AGENT_MESSAGES), commands.delete(row.key, DEAD)],
             )
             with self._context.error_log.attempt(CLEANUP):
@@ -156,7 +156,7 @@ class StoredDeadLetters:
         record, message = dead
         data = _rewritten(record, message, "")
         command = commands.txn(
-            [_unchanged(record)],
+            [same_version(record, AGENT_MESSAGES)],
             [commands.put(key, data, ns=AGENT_MESSAGES), commands.delete(listed, DEAD)],
         )
         what = f"send a message to agent {target_of(key)!r} again"
@@ -167,7 +167,3 @@ class StoredDeadLetters:
 def _rewritten(row: KvRecord, message: DurableMessage, why: str) -> bytes:
     """Return the next value of a message's row: a dead letter, or pending if `why` is empty."""
     return codec.dumps([read_stamped(row.value)[0] + 1, message._replace(why=why).encode()])
-
-
-def _unchanged(row: KvRecord) -> commands.Command:
-    return commands.compare(row.key, "version", "=", row.version, ns=AGENT_MESSAGES)

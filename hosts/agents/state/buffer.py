@@ -495,10 +495,9 @@ class TurnBuffer:
         self.puts |= later.puts
         for namespace, key, value in later.rows:
             if encode := later.publishes.get(key):
-                self.add_row(namespace, key, encode(len(self.publishes)))
+                value = encode(len(self.publishes))
                 self.publishes = {**self.publishes, key: encode}
-            else:
-                self.add_row(namespace, key, value)
+            self.add_row(namespace, key, value)
         self.outgoing += later.outgoing
         self.strong_bytes += later.strong_bytes
         for key, draft in later.drafts.items():

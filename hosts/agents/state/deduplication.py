@@ -11,6 +11,7 @@ and so may still arrive. The release follows the path of the call, and deletes t
 from __future__ import annotations
 
 import heapq
+import sys
 from collections.abc import Callable, Collection
 from functools import lru_cache
 from hashlib import blake2b
@@ -28,7 +29,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.values import codec
 from quorate.core.values.typed.type_hints import call_signature
-from quorate.hosts.agents.model.envelope import decode_call, encode_call
+from quorate.hosts.agents.model.envelope import decode_call, encode_call, encode_within
 from quorate.hosts.agents.model.generators import STREAM
 from quorate.hosts.agents.model.message import IMPLICIT, OWNER
 from quorate.hosts.agents.state.buffer import TurnBuffer
@@ -230,10 +231,7 @@ class StoredResults:
 
 def encoded(value: object, what: str, *, is_limited: bool = True) -> bytes:
     """Encode a result for storage. Raises `UsageError`."""
-    try:
-        answer = codec.encode_value(value, keeps_unset=True)
-    except UsageError as error:
-        raise type(error)(f"{what}: the result cannot be encoded: {error}") from error
+    answer = encode_within(value, f"{what}: the result", sys.maxsize)
     if is_limited and len(answer) > ANSWER_BYTES_MAX:
         raise LimitExceeded(
             f"{what}: the result has {len(answer)} bytes, but a call with a request ID can store "

@@ -6,7 +6,7 @@ be detected.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 
 class RecoveryReport(NamedTuple):
@@ -31,6 +31,3 @@ class RecoveryReport(NamedTuple):
     """The reachable hosts that did not answer in time, and that the failover skipped."""
     at: float
     """When the report was made, as a Unix timestamp."""
-
-    def to_plain(self) -> dict[str, Any]:
-        return {**self._asdict(), "missing": list(self.missing)}

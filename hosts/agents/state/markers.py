@@ -10,6 +10,7 @@ reached, a full record is closed and the entries continue in `~redo.1`, `~redo.2
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.replica.states import BESIDE_LOGS
@@ -50,16 +51,12 @@ NO_TURN: Final = TurnMark()
 
 def turn_mark(data: bytes | None) -> TurnMark:
     """Decode a marker. Returns `NO_TURN` if it is missing or unreadable."""
-    if data is None:
-        return NO_TURN
-    try:
-        parts: Any = codec.decode_value(data)
-    except codec.Malformed:
-        return NO_TURN
-    if type(parts) is not list or len(cast("list[Any]", parts)) < len(NO_TURN):
-        return NO_TURN
-    row = cast("list[Any]", parts)[: len(NO_TURN)]
-    return TurnMark(*row) if all(type(n) is int and n >= 0 for n in row) else NO_TURN
+    with suppress(codec.Malformed):
+        parts: Any = data and codec.decode_value(data)
+        row = cast("list[Any]", parts)[: len(NO_TURN)] if type(parts) is list else []
+        if len(row) == len(NO_TURN) and all(type(n) is int and n >= 0 for n in row):
+            return TurnMark(*row)
+    return NO_TURN
 
 
 class Put(NamedTuple):

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from quorate.consistency.store.receipts import TokenIssuer
 from quorate.consistency.store.tokens import Past
 from quorate.core.calls.public_api import PublicApi
@@ -13,7 +11,7 @@ from quorate.core.errors import UsageError
 class TurnReceipt(PublicApi):
     """The receipt that all writes of one turn share. It is filled in when the turn commits."""
 
-    _quorate_hidden = "minting past to_plain"
+    _quorate_hidden = "minting past"
 
     committed = False
     """Whether the turn has been committed."""
@@ -52,19 +50,6 @@ class TurnReceipt(PublicApi):
         if not self.committed:
             raise UsageError("the turn has not been committed, so its token is not available yet")
         return self.minting.token(self.past)
-
-    def to_plain(self) -> dict[str, Any]:
-        return {
-            "committed": self.committed,
-            "asked": self.asked,
-            "level": self.level,
-            "term": self.term,
-            "index": self.index,
-            "turn": self.turn,
-            "epoch": self.epoch,
-            "durable": self.durable,
-            "replicas": list(self.replicas),
-        }
 
     def __repr__(self) -> str:
         if not self.committed:

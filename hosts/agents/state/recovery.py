@@ -13,7 +13,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Collection, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.consistency.merkle.ports import AbsorbResult
 from quorate.consistency.replica.definitions import Conflict
@@ -21,9 +21,9 @@ from quorate.consistency.replica.states import RegisterEntry
 from quorate.consistency.store.context import StoreContext
 from quorate.core.errors import NotCommitted, QuorateError, StaleReplica
 from quorate.core.group.rpc import Reply
-from quorate.core.group.task_set import TaskSet
 from quorate.core.structures.dicts import drop_oldest, totals
-from quorate.core.system.tasks import resolve
+from quorate.core.system.tasks import answers_of, resolve
+from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.state.failover_report import RecoveryReport
 from quorate.hosts.agents.state.host_resources import SharedState
 from quorate.hosts.agents.state.keys import STORE, TURN
@@ -45,18 +45,11 @@ SYNC_AGAIN_S: Final = 1.0
 _MARK: Final = "/" + TURN
 
 
-class RecoveryResult(NamedTuple):
-    """The result of asking the members."""
-
-    states: int
-    """The number of keys that had newer updates elsewhere."""
-    missing: tuple[str, ...]
-
-
-class Recovery:
+class Recovery(TaskOwner):
     """Recovers the states of one host's agents."""
 
     def __init__(self, shared: SharedState, context: AgentContext) -> None:
+        super().__init__(context.group, "agent state recovery")
         self._shared = shared
         self._context = context
         self._rpc = RecoveryRpc(context, lambda: shared.request_handler.plane)
@@ -65,7 +58,6 @@ class Recovery:
         self._readers: OrderedDict[str, str] = OrderedDict()
         """Scope -> the host that last opened the state without owning it."""
         self._synced_at: dict[str, float] = {}
-        self._tasks = TaskSet(context.group.own_loop, "agent state recovery")
         self._counts = dict.fromkeys(("recovered", "incomplete", "late", "joined_keys"), 0)
         context.group.requests.handle(GATHER, self._on_gather)
         context.group.requests.handle(LATE, self._on_late)
@@ -86,12 +78,12 @@ class Recovery:
         if not progress.is_home:
             await self._recover_elsewhere(progress, until)
             return
-        gathered = await self.gather(progress.keys.scope, until)
+        missing = await self.gather(progress.keys.scope, until)
         self.find(progress)
-        self._refuse_gap(progress, gathered.missing)
-        if gathered.missing:
+        self._refuse_gap(progress, missing)
+        if missing:
             self._counts["incomplete"] += 1
-            self._report(progress, progress.last_actor, progress.mark, 0, gathered.missing)
+            self._report(progress, progress.last_actor, progress.mark, 0, missing)
 
     def _refuse_gap(self, progress: Progress, silent: Collection[str]) -> None:
         """Raise `NotCommitted` if turns have left the redo records, and no majority has answered.
@@ -111,30 +103,23 @@ class Recovery:
                 f"{', '.join(heard)} answered"
             )
 
-    async def gather(self, scope: str, until: float) -> RecoveryResult:
-        """Merge the reachable members' updates of a scope that this host lacks."""
+    async def gather(self, scope: str, until: float) -> tuple[str, ...]:
+        """Merge the reachable members' updates of a scope. Returns those that were skipped."""
         context = self._context
         plane = self._shared.request_handler.plane
-        until = min(until, plane.clock.monotonic() + BARRIER_S)
+        until = min(until, self._now() + BARRIER_S)
         peers = [p for p in context.members() if p != context.host_id and context.is_up(p)]
-        answers = await asyncio.gather(
-            *(self._rpc.ask(peer, scope, until) for peer in peers), return_exceptions=True
-        )
-        states = 0
+        answers = await answers_of(peers, lambda peer: self._rpc.ask(peer, scope, until))
         missing: list[str] = []
-        for peer, answer in zip(peers, answers, strict=True):
-            if isinstance(answer, QuorateError):
+        for peer in peers:
+            if peer not in answers:
                 missing.append(peer)
-            elif isinstance(answer, BaseException):
-                raise answer
-            elif answer:
-                states += len(answer)
-                refused = await self._join(plane, answer)
-                if refused is not None:
+            elif rows := answers[peer]:
+                self._counts["joined_keys"] += len(rows)
+                if await self._join(plane, rows) is not None:
                     missing.append(peer)
                 self._compare_with(plane, peer)
-        self._counts["joined_keys"] += states
-        return RecoveryResult(states, tuple(missing))
+        return tuple(missing)
 
     async def _join(self, plane: StoreContext, rows: list[Any]) -> str | None:
         """Merge rows and wait for the disk. Returns the reason if they were rejected."""
@@ -145,7 +130,7 @@ class Recovery:
 
     def _compare_with(self, plane: StoreContext, peer: str) -> None:
         """Request anti-entropy with a peer that has turned out to be ahead."""
-        now = plane.clock.monotonic()
+        now = self._now()
         if now - self._synced_at.get(peer, float("-inf")) >= SYNC_AGAIN_S:
             self._synced_at[peer] = now
             plane.sync_needed(peer)
@@ -185,7 +170,7 @@ class Recovery:
 
     async def _ask_to_gather(self, owner: str, scope: str, until: float) -> MarkerScan:
         left_s = min(self._shared.request_handler.plane.left(until), 2 * BARRIER_S)
-        answer = await self._context.group.requests.ask(owner, GATHER, [scope], left_s)
+        answer = await self._group.requests.ask(owner, GATHER, [scope], left_s)
         try:
             row, actor, seq = answer
             return MarkerScan(TurnMark(*row), int(actor), int(seq))
@@ -198,7 +183,7 @@ class Recovery:
     async def _answer_gather(self, peer: str, args: list[Any], reply: Reply) -> None:
         try:
             (scope,) = args
-            until = self._context.group.clock.monotonic() + BARRIER_S
+            until = self._now() + BARRIER_S
             core = (await self._shared.ready(until)).core
             if not core.is_home(f"{scope}/"):
                 raise NotCommitted(f"host {self._context.host_id!r} does not own this state")
@@ -227,11 +212,8 @@ class Recovery:
         if key[:at] in self._readers:
             self._tell_reader(key[:at], [entry_at(self._shared.core.plane, key)])
         progress = self._shared.open_here.get(key[:at])
-        if progress is None or progress.is_writing:
-            return
-        entry = entry_at(progress.plane, key)
-        if entry is not None and entry.actor != progress.plane.replica.actor:
-            self._late(progress, entry)
+        if progress is not None and not progress.is_writing:
+            self._late(progress, entry_at(progress.plane, key))
 
     def _on_conflict(self, conflict: Conflict) -> None:
         """Check a turn marker that arrived concurrently with a local one."""
@@ -239,18 +221,15 @@ class Recovery:
         entries: Iterable[RegisterEntry | None] = (conflict.winner, *conflict.losers)
         if found and scope in self._readers:
             self._tell_reader(scope, entries)
-        progress = self._shared.open_here.get(scope) if found else None
-        if progress is None:
-            return
-        for entry in entries:
-            if entry is not None and entry.actor != progress.plane.replica.actor:
+        if found and (progress := self._shared.open_here.get(scope)):
+            for entry in entries:
                 self._late(progress, entry)
 
     def _tell_reader(self, scope: str, markers: Iterable[RegisterEntry | None]) -> None:
         """Make the agent's host ask the owners again if another host has written a marker."""
         actors = self._shared.core.plane.replica.actors
         if any(marker and actors.get(marker.actor) != self._readers[scope] for marker in markers):
-            self._context.group.requests.notify(self._readers.pop(scope), LATE, [scope])
+            self._group.requests.notify(self._readers.pop(scope), LATE, [scope])
 
     def _on_late(self, peer: str, scopes: list[Any], reply: Reply) -> None:
         for scope in scopes:
@@ -258,7 +237,9 @@ class Recovery:
                 progress.on_late_writes()
         reply(None)
 
-    def _late(self, progress: Progress, entry: RegisterEntry) -> None:
+    def _late(self, progress: Progress, entry: RegisterEntry | None) -> None:
+        if entry is None or entry.actor == progress.plane.replica.actor:
+            return
         mark = turn_mark(entry.value)
         initial = progress.initial_mark
         if mark.epoch >= progress.holder.epoch or mark.place <= initial.place:
@@ -284,7 +265,7 @@ class Recovery:
             progress.initial_mark.number,
             late,
             missing,
-            self._context.group.clock.wall(),
+            self._group.clock.wall(),
         )
         drop_oldest(self._reports, REPORTS_MAX)
 

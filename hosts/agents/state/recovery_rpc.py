@@ -28,7 +28,7 @@ from quorate.consistency.versions.context import CausalContext
 from quorate.core.errors import NotCommitted, QuorateError, Timeout
 from quorate.core.group.rpc import Reply
 from quorate.core.structures.dicts import totals
-from quorate.core.system.tasks import resolve, start_task
+from quorate.core.system.tasks import resolve, settle, start_task
 from quorate.core.values import codec
 from quorate.hosts.agents.state.keys import STORE
 
@@ -51,7 +51,7 @@ KEYS_MAX: Final = 1_000_000
 class _PendingRequest:
     scope: str
     until: float
-    done: asyncio.Future[list[Any]]
+    done: asyncio.Future[Any]
     after: str = ""
     rows: list[Any] = field(default_factory=list)
 
@@ -90,7 +90,7 @@ class RecoveryRpc:
                     again = await self._ask_together(peer, together)
                 except QuorateError as error:
                     for asked in together:
-                        _fail(asked, error)
+                        settle(asked.done, error)
                 except BaseException:
                     waiting[:0] = together
                     raise
@@ -99,7 +99,7 @@ class RecoveryRpc:
         finally:
             del self._runners[peer]
             for asked in self._waiting.pop(peer, []):
-                _fail(asked, NotCommitted("the host is stopping"))
+                settle(asked.done, NotCommitted("the host is stopping"))
 
     async def _ask_together(
         self, peer: str, together: list[_PendingRequest]
@@ -216,8 +216,3 @@ def beyond(state: KeyState, vector: Vector) -> bool:
         return True
     context = state.crdt.context
     return any(context.high(actor) > vector.get(actor, 0) for actor in context.spans)
-
-
-def _fail(asked: _PendingRequest, error: QuorateError) -> None:
-    if not asked.done.done():
-        asked.done.set_exception(error)
