@@ -12,7 +12,7 @@ Invariants:
 from __future__ import annotations
 
 import threading
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import batched, count
 from typing import Any, Final, TypedDict
@@ -287,7 +287,7 @@ class Checkpoints:
         """Read a checkpoint and its writes. The checkpoint is read last and deleted first."""
         return next(iter(await read_groups(self.keys, prefix)), CheckpointRows(prefix))
 
-    async def newest_first(self, prefix: str, below: str = "") -> AsyncIterator[CheckpointRows]:
+    async def newest_first(self, prefix: str, below: str = "") -> AsyncGenerator[CheckpointRows]:
         """Yield the groups of a namespace, starting below a key."""
         limit = FIRST_PAGE_RECORDS
         while True:

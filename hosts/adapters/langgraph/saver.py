@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from functools import wraps
 from itertools import count
 from types import CoroutineType
@@ -235,7 +235,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
                 return False
             return not metadata or _contains(self._loads(group.visible["metadata"]), metadata)
 
-        async def search(homes: Sequence[str]) -> AsyncIterator[CheckpointRows]:
+        async def search(homes: Sequence[str]) -> AsyncGenerator[CheckpointRows]:
             hits: list[tuple[str, str]] = []
             for home in homes:
                 if not await self._has_expired(home):
@@ -244,6 +244,12 @@ class QuorateSaver(BaseCheckpointSaver[int]):
             for _, prefix in sorted(hits, reverse=True):
                 yield await self._checkpoints.group(prefix)
 
+        async def load_next() -> CheckpointTuple | None:
+            async for group in groups:
+                if matches(group) and (result := await self._load(group)):
+                    return result
+            return None
+
         if thread is None:
             groups = search([home async for home in self._checkpoints.threads()])
         elif ns is None or await self._has_expired(thread_prefix(str(thread))):
@@ -251,17 +257,16 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         else:
             start = group_prefix(str(thread), ns, below) if below else ""
             groups = self._checkpoints.newest_first(ns_prefix(str(thread), ns), start)
-        loaded = (await self._load(group) async for group in groups if matches(group))
-        results = (result async for result in loaded if result)
         is_trimmed = self._checkpoints.is_trimmed
-        for _ in count() if limit is None else range(limit):
-            result = await anext(results, None)
-            # With such a call, time travel restores a subgraph.
-            if ns and below and limit == 1 and await is_trimmed(str(thread), ns, below):
-                raise _deleted(str(thread), below)
-            if result is None:
-                return
-            yield result
+        async with aclosing(groups):  # a limit ends the listing before the groups end
+            for _ in count() if limit is None else range(limit):
+                result = await load_next()
+                # With such a call, time travel restores a subgraph.
+                if ns and below and limit == 1 and await is_trimmed(str(thread), ns, below):
+                    raise _deleted(str(thread), below)
+                if result is None:
+                    return
+                yield result
 
     async def _get_delta_channel_history(
         self, *, config: RunnableConfig, channels: Sequence[str]

@@ -7,6 +7,7 @@ import operator
 import os
 import random
 import re
+import sys
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Annotated, TypedDict
@@ -217,3 +218,18 @@ async def test_a_fork_whose_delta_history_is_gone_is_not_stored(host):
     with pytest.raises(quorate.NotFound, match="raise keep="):
         await migrate(graph.checkpointer, new)
     assert (await builder.compile(new).aget_state(thread())).values["log"] == ["a"] * 8
+
+
+@pytest.mark.parametrize("config", [None, thread()])
+async def test_a_listing_with_a_limit_closes_its_generators(host, config):
+    writer, latest = QuorateSaver(host), thread()
+    for _ in range(3):
+        latest = await save(writer, latest, {})
+    hooks, begun = sys.get_asyncgen_hooks(), []
+    sys.set_asyncgen_hooks(firstiter=begun.append)
+    try:
+        assert len([found async for found in writer.alist(config, limit=1)]) == 1
+    finally:
+        sys.set_asyncgen_hooks(*hooks)
+    assert begun
+    assert [one for one in begun if one.ag_frame and "langgraph" in one.ag_code.co_filename] == []
