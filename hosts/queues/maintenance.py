@@ -67,15 +67,14 @@ class Maintenance(LeaderTask):
 
     async def _expire(self, takes: list[Running]) -> None:
         """End the takes, unless they are extended once this leader has shown that it can commit."""
-        group = self._group
-        term = group.term
+        term = self._group.term
         began = self._now()
         # Even a cluster that seems fast needs this: the disks may have just become slow, and a
         # missing extension may be the only sign of it so far.
         await self._writes.expire(PROBE_TIMEOUT_S, [])
         # What delayed this empty command also delayed the workers, which retry within `CALL_S`.
         await asyncio.sleep(min(self._now() - began, CALL_S))
-        if group.term == term:
+        if self._group.term == term:
             await self._writes.expire(CALL_S, takes)
 
 

@@ -167,9 +167,8 @@ class Waits:
     def withdraw_unreachable(self, queue: str) -> None:
         """Withdraw the takes of hosts that are down or have restarted. Call it before a put."""
         about = self._group.versions.about
-        own = self._writes.host
         for id_, waiter in self._group.machine.jobs.waiters(queue, 0).items():
-            if waiter.unfilled and waiter.host not in ("", own):
+            if waiter.unfilled and waiter.host not in ("", self._writes.host):
                 host, _, run_id = waiter.host.rpartition("/")
                 if not self._is_up(host) or about(host).get(RELAY) != int(run_id):
                     self._withdraw(queue, 0, id_)

@@ -362,7 +362,6 @@ class Children:
         if name in self.pending:
             await asyncio.wait([self.pending[name]])
         link = self.link(name)
-        group = self._group
         assert link is not None
         until_ms = FOREVER_MS if timeout_s is None else link.at_ms + int(timeout_s * 1000)
         if job is not None:
@@ -375,7 +374,7 @@ class Children:
             raise RunStarted(
                 f"the child run {link.child!r} has not ended yet", run=link.child
             ) from None
-        return answer_of(group, find_run(group, link.child)[1])
+        return answer_of(self._group, find_run(self._group, link.child)[1])
 
     def _will_wake(self, id_: str) -> bool:
         """Return whether the end of this child is still to come, and will wake the parent."""

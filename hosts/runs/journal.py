@@ -320,7 +320,6 @@ class Journal:
         if not self._activation.holds:
             await self._activation.wait_holds()
             return False
-        activation = self._activation
         error_log = self._group.error_log
         try:
             command = commands.txn(compares, writes)
@@ -331,7 +330,7 @@ class Journal:
         except Stopped, UsageError:
             raise
         except QuorateError as error:
-            error_log.failed(self._recording, error, is_pending=lambda: activation.alive)
+            error_log.failed(self._recording, error, is_pending=lambda: self._activation.alive)
         await asyncio.sleep(AGAIN_S)
         return False
 

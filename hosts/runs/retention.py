@@ -340,11 +340,10 @@ class OrphanedRuns(RunCleanup):
 
     async def _fail_runs(self, names: list[str]) -> None:
         """Fail the runs of these agents, except those that were opened within `NOBODY_S`."""
-        machine = self._group.machine
         ready: list[KvRecord] = []
         for name in names:
             has_runs = False
-            for count, row in enumerate(machine.kv_rows(f"{name}*", OPEN_RUNS), 1):
+            for count, row in enumerate(self._group.machine.kv_rows(f"{name}*", OPEN_RUNS), 1):
                 has_runs = True
                 if row.create_revision <= self._revisions[0][1]:
                     ready.append(row)

@@ -270,9 +270,8 @@ class RunHandleService:
         self, changes: Callable[[RunRow], Changes | None], size_bytes: int, left_s: float
     ) -> None:
         """Apply `changes(run)` with optimistic concurrency. If it returns None, do nothing."""
-        group = self._group
-        until = group.clock.monotonic() + left_s
-        await catch_up(group, self.id, left_s)
+        until = self._group.clock.monotonic() + left_s
+        await catch_up(self._group, self.id, left_s)
         for _ in range(TRIES):
             record, run = self._find()
             wanted = changes(run)

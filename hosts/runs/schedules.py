@@ -279,9 +279,8 @@ class Schedules(LeaderTask):
 
     async def _start(self, name: str) -> bool:
         """Correct its time, and start a run if it is due. False: the row changed meanwhile."""
-        machine = self._group.machine
         now = self._read_clocks()
-        record = machine.kv_get(name, SCHEDULES)
+        record = self._group.machine.kv_get(name, SCHEDULES)
         if record is None:
             return True
         stored = read_schedule(record)

@@ -216,9 +216,8 @@ class StepRunner:
 
     def is_plain(self, job: RunningStep) -> bool:
         """Return whether the job can begin with `attempt`, because nothing has to precede that."""
-        journal = self._journal
         is_guarded = self.suspect or self._activation in self._watched
-        is_known = job.name in journal.steps or job.name in journal.failures
+        is_known = job.name in self._journal.steps or job.name in self._journal.failures
         return not (is_guarded or is_known or job.call.undo or self._is_own(job))
 
     async def keep(self, job: RunningStep, row: StepRow) -> StepRow:

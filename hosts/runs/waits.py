@@ -61,12 +61,11 @@ class Mailbox:
         """Read the messages under these keys, or with None all. Return the names of new ones."""
         if not self._is_loaded:
             return []
-        machine = self._machine
         names: list[str] = []
         rows: Iterable[KvRecord | None] = (
-            machine.kv_rows(f"{self._id}*", MAIL)
+            self._machine.kv_rows(f"{self._id}*", MAIL)
             if keys is None
-            else (machine.kv_get(key, MAIL) for key in keys)
+            else (self._machine.kv_get(key, MAIL) for key in keys)
         )
         new = [row for row in rows if row is not None and row.key not in self._seen]
         for row in sorted(new, key=lambda row: row.create_revision):

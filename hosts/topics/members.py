@@ -245,13 +245,12 @@ class Member:
         """Release the message of a consumer that has gone. Safe in any thread, at any moment."""
         if self in self._share.working:
             return  # the loop that ends was refused, and the message belongs to `work`
-        share = self._share
         held = self._held
         self._is_overdue = False
-        if held is not None and not self._is_asking and not share.is_stopped:
+        if held is not None and not self._is_asking and not self._share.is_stopped:
             self._is_left = True
             with suppress(RuntimeError):  # the loop is closed
-                loop = share.process.loop
+                loop = self._share.process.loop
                 here = self._transport.own_loop.is_free()
                 soon = loop.call_soon if here else loop.call_soon_threadsafe
                 soon(self._on_left)

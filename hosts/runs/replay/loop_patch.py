@@ -57,24 +57,22 @@ class LoopPatch:
     """The task factory that the loop had before."""
 
     def install(self) -> None:
-        loop = self._loop
         attributes = vars(self._loop)
         self._shadowed = {name: attributes[name] for name in self._methods if name in attributes}
-        self.factory = loop.get_task_factory()
+        self.factory = self._loop.get_task_factory()
         self.installed = True
         attributes.update(self._methods)
-        loop.set_task_factory(self._create_task)
+        self._loop.set_task_factory(self._create_task)
         asyncio_patch.install(self)
 
     def remove(self) -> None:
         """Restore the loop, but leave what other code has installed there meanwhile."""
         if not self.installed:
             return
-        loop = self._loop
         attributes = vars(self._loop)
         self.installed = False
-        if loop.get_task_factory() is self._create_task:
-            loop.set_task_factory(self.factory)
+        if self._loop.get_task_factory() is self._create_task:
+            self._loop.set_task_factory(self.factory)
         for name, method in self._methods.items():
             if attributes.get(name) is method:
                 del attributes[name]

@@ -143,11 +143,10 @@ class Sequencer:
 
     def is_idle(self, most: BlockedOn) -> bool:
         """Whether the body has no work of its own, and no more than `most` can wake it."""
-        scheduler = self.scheduler
         busy = self._new or self._stalled_at is not None or self._cancellation is not None
-        if busy or self.outcome.done() or scheduler.has_plain_timers():
+        if busy or self.outcome.done() or self.scheduler.has_plain_timers():
             return False
-        return scheduler.blocked() <= most
+        return self.scheduler.blocked() <= most
 
     @property
     def task(self) -> asyncio.Task[Any] | None:

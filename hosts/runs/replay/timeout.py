@@ -35,16 +35,15 @@ class ReplayTimeout:
 
     def timers_to_fire(self, rows: Collection[StepRow], new: Collection[Request]) -> list[Request]:
         """Return the timers without a result that may lie on the body's way to these rows."""
-        history = self._history
         if any(row.asked < 0 for row in rows):  # timers were not recorded at that time
             return [request for request in new if request.fire is not None]
         expired = [request for request in new if request.is_expired]
         if expired:  # release faa06acc did not record these
             return expired
-        if all(map(history.precedes_retry, rows)):
+        if all(map(self._history.precedes_retry, rows)):
             return []
         sleeps = [request for request in new if request.is_sleep]
-        if not all(map(history.is_strict, rows)):
+        if not all(map(self._history.is_strict, rows)):
             return sleeps
         # A task that polls may need more rounds than before. Other sleeps had not ended yet.
         places = {row.place for row in rows}
