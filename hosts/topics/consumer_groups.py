@@ -280,7 +280,6 @@ class GroupConsumer(Consumers):
 
     def _plan_releases(self, index: GroupIndex, plan: Round) -> None:
         """Release this process's claims that no member holds, and count those that have started."""
-        now_ms = self.background.now_ms()
         own = index.by_lease.get(self._lease, set[int]())
         self.failed = {at: failure for at, failure in self.failed.items() if at in own}
         self.notification.notify()
@@ -292,7 +291,7 @@ class GroupConsumer(Consumers):
         for position in sorted(self._loose.difference(self.finished)):
             if plan.is_full:
                 break
-            self._change(index, position, self._release(index.claims[position], plan, now_ms), plan)
+            self._change(index, position, self._release(index.claims[position], plan), plan)
         for position in own.intersection(self.held):
             if not (claim := index.claims[position]).attempts and not plan.is_full:
                 self._change(index, position, [self._put(claim._replace(attempts=1))], plan)
@@ -384,12 +383,11 @@ class GroupConsumer(Consumers):
 
     def _plan_claims(self, log: Log, index: GroupIndex, plan: Round) -> None:
         """Take the claims that are free, and free those whose lease has ended."""
-        now_ms = self.background.now_ms()
         for claim in self._available(index):
             if not self._has_room(plan):
                 break
             if claim.lease:
-                self._change(index, claim.position, self._take_over(claim, log, plan, now_ms), plan)
+                self._change(index, claim.position, self._take_over(claim, log, plan), plan)
             elif claim.attempts and len(plan.taken) >= len(self.asking):
                 plan.is_closed = True  # a retry is not prefetched
             elif not claim.is_suspect or self._isolate(claim, plan):
@@ -412,25 +410,29 @@ class GroupConsumer(Consumers):
         data = dead_letters.copy_of(self._machine, self._claim_key(position))
         return None if data is None else rows.decode_row(data)
 
-    def _release(self, claim: Claim, plan: Round, now_ms: int) -> list[Command]:
+    def _release(self, claim: Claim, plan: Round) -> list[Command]:
         failure = self.failed.get(claim.position)
         if failure is None:
             after = attempts.handed_back(claim)
             plan.is_closed = True  # no later message may overtake it
         else:
             claim = claim._replace(attempts=claim.attempts or 1)
-            after = attempts.failed(claim, failure, now_ms, self._group.rng.random())
+            after = attempts.failed(
+                claim, failure, self.background.now_ms(), self._group.rng.random()
+            )
             if after is None:
                 return self._dead_letter(claim, failure, plan)
         return self._put_back(after, failure.row if failure else None, plan)
 
-    def _take_over(self, claim: Claim, log: Log, plan: Round, now_ms: int) -> list[Command]:
+    def _take_over(self, claim: Claim, log: Log, plan: Round) -> list[Command]:
         retry = next(iter(self.asking)).retry
         row = self._message(log, claim.position)
         if row is None or has_survived(self._machine, claim.lease):
             after = attempts.handed_back(claim)
         else:
-            after = attempts.taken_over(claim, retry, now_ms, self._group.rng.random())
+            after = attempts.taken_over(
+                claim, retry, self.background.now_ms(), self._group.rng.random()
+            )
             if after is None:
                 return self._dead_letter(claim, FailedAttempt(HOST_LOST, retry, row), plan)
         return self._put_back(after, row, plan)
@@ -446,11 +448,10 @@ class GroupConsumer(Consumers):
 
     def _dead_letter(self, claim: Claim, failure: FailedAttempt, plan: Round) -> list[Command]:
         row = failure.row
-        why = failure.why
         cause = failure.trace or failure.cause
         now_ms = self.background.now_ms()
         entry = dead_letters.Entry(
-            self._name, self._pattern.text, claim.attempts, why, now_ms, len(row.value)
+            self._name, self._pattern.text, claim.attempts, failure.why, now_ms, len(row.value)
         )
         plan.copied_bytes += len(row.value)
         plan.dead.append((row, f"group {self._name!r} made {claim.attempts} attempts", cause))

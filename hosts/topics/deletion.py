@@ -15,7 +15,6 @@ from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.coordination.kv import KV
 from quorate.core.errors import OutcomeUnknown, QuorateError, Unavailable
 from quorate.core.machine import commands
-from quorate.core.values import codec
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork
 from quorate.hosts.topics.declarations import PendingDeclarations
@@ -72,7 +71,7 @@ class Deleter:
             ) from error
 
     async def _purge(self, topic: str, last: int) -> int:
-        await self._delete_claims(topic, last, of_dead_letters=False)
+        await self._delete_claims(topic, last, rows.CLAIM)
         return await self._drop(topic, last)
 
     async def _delete(self, topic: str, last: int) -> int:
@@ -84,14 +83,14 @@ class Deleter:
         found = await self._delete_groups(topic, last, ttl)
         for prefix in prefixes:
             found += (await kv.delete_prefix(prefix + "*")).deleted
-        await self._delete_claims(topic, last, of_dead_letters=True)
+        await self._delete_claims(topic, last, rows.CLAIM, rows.COPY)
         found += await self._drop(topic, last)
         machine = self._group.machine
         floor_key = rows.key_of(rows.FLOOR, topic)
         if not machine.kv_range(prefix=rows.key_of(rows.HANDLER, topic, ""), ns=rows.NAMESPACE):
             await self._background.write([], [rows.delete(rows.key_of(rows.ROUTED, topic))])
         if last:
-            expiring = commands.put(floor_key, codec.dumps(last), ttl, rows.NAMESPACE)
+            expiring = rows.put(floor_key, last, ttl)
             await self._background.write([rows.still(floor_key, last)], [expiring])
         return found
 
@@ -103,24 +102,25 @@ class Deleter:
         groups = {key[1:]: kept[0] async for key, kept in rows.scan(self._group, rows.GROUP, topic)}
         writes: list[commands.Command] = []
         for key, name in (names | groups).items():
-            restart = commands.put(
-                rows.RESTART + key, codec.dumps([name, last]), ttl, rows.NAMESPACE
-            )
-            writes += [restart, rows.delete(rows.GROUP + key)]
+            writes += [
+                rows.put(rows.RESTART + key, [name, last], ttl),
+                rows.delete(rows.GROUP + key),
+            ]
         await self._background.write_all(writes, together=2)
         return len(groups)
 
-    async def _delete_claims(self, topic: str, last: int, *, of_dead_letters: bool) -> None:
+    async def _delete_claims(self, topic: str, last: int, *kinds: str) -> None:
         """Delete the claims up to `last` with their copies, so that nothing is retried."""
-        keys: list[str] = []
-        for kind in (rows.CLAIM, rows.COPY)[: 1 + of_dead_letters]:
-            async for key, _ in rows.scan(self._group, kind, topic):
-                if int(key.rpartition("*")[2], 16) <= last:
-                    keys.append(key[1:])
+        keys = [
+            key[1:]
+            for kind in kinds
+            async for key, _ in rows.scan(self._group, kind, topic)
+            if int(key.rpartition("*")[2], 16) <= last
+        ]
         # A claim may have become a dead letter meanwhile, which must not lose only its copy.
-        kinds = (rows.CLAIM, rows.COPY, rows.DEAD)
-        writes = [rows.delete(kind + key) for key in keys for kind in kinds]
-        await self._background.write_all(writes, together=len(kinds))
+        related = (rows.CLAIM, rows.COPY, rows.DEAD)
+        writes = [rows.delete(kind + key) for key in keys for kind in related]
+        await self._background.write_all(writes, together=len(related))
 
     async def _drop(self, topic: str, last: int) -> int:
         """Drop the messages up to `last`, and return their number."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections.abc import Iterator
 from heapq import heappop, heappush, merge
+from itertools import takewhile
 from operator import itemgetter
 from typing import Any, Final
 
@@ -163,5 +164,4 @@ class GroupIndex:
 
     def ahead_of(self, lease: int) -> list[int]:
         """Return the leases that are before this one in the line, or all if it is not in it."""
-        line = list(self.line)
-        return line[: line.index(lease)] if lease in self.line else line
+        return list(takewhile(lambda other: other != lease, self.line))

@@ -23,9 +23,7 @@ from quorate.core.calls.retry_policy import is_retried, retry_after_s
 from quorate.core.errors import BreakerOpen, Compacted, Fenced, LeaseExpired, QuorateError
 from quorate.core.group.crash_suspect_lock import TIMER_SLACK_S, CrashIsolation
 from quorate.core.group.signals import Signal
-from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
-from quorate.core.values import codec
 from quorate.hosts.topics import attempts, rows
 from quorate.hosts.topics.attempts import Claim, FailedAttempt
 from quorate.hosts.topics.consumer_groups import GroupConsumer, GroupContext, Round
@@ -193,9 +191,7 @@ class DelegatedConsumer(GroupConsumer):
         if self.asking and self._machine.lease(self._lease) is None:
             raise LeaseExpired(f"the lease of a member of group {self._name!r} has ended")
         while self._lease and (stored := self._stored_generation()) < self._generation:
-            put = commands.put(
-                self._generation_key, codec.dumps(self._generation), self._lease, rows.NAMESPACE
-            )
+            put = rows.put(self._generation_key, self._generation, self._lease)
             await self.background.write([rows.still(self._generation_key, stored or None)], [put])
         for failed in self._state.get("failed", ()):
             await self._add_failure(failed)

@@ -237,8 +237,8 @@ async def scan(group: Group, *parts: str) -> AsyncIterator[tuple[str, Any]]:
             yield record.key, codec.loads(record.value)
 
 
-def put(key: str, value: Any) -> Command:
-    return commands.put(key, codec.dumps(value), ns=NAMESPACE)
+def put(key: str, value: Any, lease: int | commands.Ttl = 0) -> Command:
+    return commands.put(key, codec.dumps(value), lease, NAMESPACE)
 
 
 def put_message(stored: Stored, unique: str) -> Command:

@@ -15,6 +15,7 @@ from weakref import WeakValueDictionary
 
 from quorate.core.errors import Unavailable, UsageError
 from quorate.core.machine import commands
+from quorate.core.system.clock import countdown
 from quorate.core.values import codec, typed
 from quorate.hosts.agents.model.transactions import propose_or_raise
 from quorate.hosts.topics import attempts, rows
@@ -99,11 +100,10 @@ class StatelessWorkers:
             Compacted: The group has missed dropped messages.
             Unavailable: No majority answered in time.
         """
-        now = self._group.clock.monotonic
-        until = now() + timeout_s
+        left = countdown(self._group.clock, timeout_s)
         await self._group.read_point("linearizable", None)
         state: State = {"asking": 1, "policy": policy, "first": first}
-        while await self._wait(which, state, until) and is_connected():
+        while await self._wait(which, state, left()) and is_connected():
             async with self._turns.setdefault(which, asyncio.Lock()):
                 is_left = await self._wait(which, state, 0)
                 found = await self._claim(which, policy, ttl_s) if is_left else None
@@ -111,13 +111,13 @@ class StatelessWorkers:
                 return found
             if found:
                 await self.end(found[0], {}, None)
-            if now() >= until:
+            if not left():
                 break
         return None
 
-    async def _wait(self, which: ConsumerGroupId, state: State, until: float) -> bool:
+    async def _wait(self, which: ConsumerGroupId, state: State, seconds: float) -> bool:
         with self._delegate(which, state) as share:
-            return await share.wait(until - self._group.clock.monotonic())
+            return await share.wait(seconds)
 
     async def _claim(
         self, which: ConsumerGroupId, policy: Policy, ttl_s: float

@@ -76,7 +76,7 @@ class Topics:
         )
         self._shares: dict[tuple[str, str], GroupConsumer] = {}
         """The shares that follow the log. One whose group was deleted leaves until it is used."""
-        self._known_shares: WeakValueDictionary[tuple[str, str], GroupConsumer] = (
+        self._known_shares: WeakValueDictionary[ConsumerGroupId, GroupConsumer] = (
             WeakValueDictionary()
         )
         """Also those that only a member refers to: two for one group would undo their claims."""
@@ -103,13 +103,9 @@ class Topics:
         self, which: ConsumerGroupId, place: Place | None, retry: Retry, timeout_s: float | None
     ) -> Member:
         """Return a new member of a consumer group, which starts at `place` if it is new."""
-        topic, group, pattern = which
-        first = self._start_of(topic, place)[0]
-        key = (topic, rows.id_of(group, pattern))
-        if (share := self._known_shares.get(key)) is None:
-            share = self._known_shares[key] = GroupConsumer(
-                self._group_context, topic, group, pattern
-            )
+        first = self._start_of(which.topic, place)[0]
+        if (share := self._known_shares.get(which)) is None:
+            share = self._known_shares[which] = GroupConsumer(self._group_context, *which)
         return Member(share, first, retry, timeout_s)
 
     def delegated(
