@@ -8,6 +8,7 @@ from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, UsageError
 from quorate.core.machine.jobs.job_commands import check_rules
 from quorate.core.machine.jobs.job_rows import ERROR_CHARS_MAX, PRIORITIES, STATUSES
+from quorate.core.structures.type_guards import is_int
 from quorate.hosts.user_code.value_validation import check_id
 
 NAME_BYTES_MAX: Final = 128
@@ -31,7 +32,7 @@ def job_key(given: object) -> str:
 
 
 def stage(given: object) -> int:
-    if type(given) is not int or not 0 <= given < STAGES_MAX:
+    if not is_int(given, 0, STAGES_MAX - 1):
         raise UsageError(f"a stage is a number from 0 to {STAGES_MAX - 1}, not {given!r:.60}")
     return given
 
@@ -50,7 +51,7 @@ def seconds(what: str, given: Any, least: float) -> float:
 
 
 def number(what: str, given: object, most: int, least: int = 1) -> int:
-    if type(given) is not int or not least <= given <= most:
+    if not is_int(given, least, most):
         raise UsageError(f"{what} must be an integer from {least} to {most}, not {given!r:.60}")
     return given
 

@@ -187,8 +187,7 @@ class JobFetcher:
             waiter.cancel()
         for _, place in self._unsent:
             place.leave()
-        if self._confirmed is not None:
-            self._confirmed.set_result(None)
+        resolve(self._confirmed)
 
     def _idle_slots(self) -> int:
         """Return how many workers want a job. Send them away if they may not start any."""
@@ -214,7 +213,7 @@ class JobFetcher:
             return job_commands.FIRST if self._capacity.room_for(self.wake) else await woken
         asked_at = self._loop.time()
         turn = asyncio.ensure_future(source.turn(self._queue, terms.stage, terms.waiter))
-        turn.add_done_callback(lambda _: woken.done() or woken.set_result(None))
+        turn.add_done_callback(lambda _: resolve(woken))
         try:
             if not turn.done():
                 await woken
@@ -283,8 +282,7 @@ class JobFetcher:
                 await self._workers.send(LAST_CALL_S, self._queue, reports, None)
             raise
         finally:
-            if confirmed is not None:
-                confirmed.set_result(None)
+            resolve(confirmed)
 
     async def _exchange(self, sent: list[tuple[Report, IsolationSlot]], mode: int) -> None:
         # A worker's next job starts only after its last report, so that a crash cannot blame both.

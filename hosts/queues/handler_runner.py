@@ -204,15 +204,15 @@ class Worker:
                 taken = await workers.take(queue, terms, alone_s, capacity=capacity)
                 del self._idle[me]
                 assert taken is not None
-                job = _Job(self._ref, taken[0])
-                place = taken[1]
+                view, place = taken
+                job = _Job(self._ref, view)
                 try:
-                    if len(data := taken[0]["data"]) == REFERENCE_BYTES and is_reference(data):
-                        verdict, threads = await self._do_large(job, stage, taken[0])
+                    if len(data := view["data"]) == REFERENCE_BYTES and is_reference(data):
+                        verdict, threads = await self._do_large(job, stage, view)
                     else:
-                        verdict, threads = await self._do(job, stage, taken[0])
+                        verdict, threads = await self._do(job, stage, view)
                     if verdict[0] == "finish" and len(verdict[1]) > VALUE_BYTES_MAX:
-                        verdict = await self._upload(job, stage, verdict[1])
+                        verdict = await self._upload(job, verdict[1])
                     # Full disks can refuse a larger result, which must not hold up the fetcher.
                     if threads or (verdict[0] == "finish" and len(verdict[1]) > SMALL_BYTES):
                         await self._report_alone(job, verdict, threads, me)
@@ -270,7 +270,7 @@ class Worker:
     ) -> tuple[Verdict, list[asyncio.Future[None]]]:
         """Like `_do`, for a job whose value must be loaded first."""
         try:
-            with self._renewing(job, stage):
+            with self._renewing(job):
                 view = await self._ref.wait_for_value(view)
         except Collected as error:
             return self._decline(job, error), []
@@ -278,7 +278,7 @@ class Worker:
             return ("release", None), []
         return await self._do(_Job(self._ref, view), stage, view)
 
-    async def _upload(self, job: Job[Any], stage: Stage, result: bytes) -> Verdict:
+    async def _upload(self, job: Job[Any], result: bytes) -> Verdict:
         """Upload a large result, and return the report that refers to it."""
         ref = self._ref
 
@@ -292,17 +292,16 @@ class Worker:
 
         what = f"the upload of a result of queue {ref.name!r}"
         try:
-            with self._renewing(job, stage):
+            with self._renewing(job):
                 return await with_retries(ref.transport.error_log, what, attempt)
         except UsageError as error:
             self._last_errors[job.id, job.token] = error
             return "give up", _text(error)
 
     @contextmanager
-    def _renewing(self, job: Job[Any], stage: Stage) -> Generator[None]:
+    def _renewing(self, job: Job[Any]) -> Generator[None]:
         """Renew a take while its value or its result is being transferred."""
-        attempt = _Attempt(job, stage, self._loop.create_future(), 0.0)
-        renewing = start_task(self._loop, self._renew(attempt))
+        renewing = start_task(self._loop, self._renew(job, None))
         try:
             yield
         finally:
@@ -328,14 +327,10 @@ class Worker:
             if work.done():
                 verdict = _outcome(job, stage, view["on"], work)
             else:
-                work.cancel()
-                await asyncio.wait([work], timeout=CLEAN_UP_S)
-                verdict = _interrupted(job, stage, work)
+                verdict = await _interrupt(job, stage, work)
         except asyncio.CancelledError:  # the event loop is ending all its tasks
-            work.cancel()
-            await asyncio.wait([work], timeout=CLEAN_UP_S)
             with suppress(QuorateError):
-                verdict = _interrupted(job, stage, work)
+                verdict = await _interrupt(job, stage, work)
                 if verdict[0] == "finish" and len(verdict[1]) > VALUE_BYTES_MAX:
                     verdict = "release", 0  # no time to upload it
                 await self._ref.jobs.settle(CLEAN_UP_S, self._ref.name, job.id, job.token, verdict)
@@ -389,16 +384,15 @@ class Worker:
                 self._renewal = self._loop.call_at(at, self._renew_due, at)
                 return
             if attempt.renewing is None:
-                attempt.renewing = start_task(self._loop, self._renew(attempt))
+                attempt.renewing = start_task(self._loop, self._renew(attempt.job, attempt.ended))
 
-    async def _renew(self, attempt: _Attempt) -> None:
-        """Interrupt the handler when the job is lost, or when the host or client has stopped."""
-        job = attempt.job
+    async def _renew(self, job: Job[Any], lost: asyncio.Future[None] | None) -> None:
+        """Extend a take. Resolve `lost` when the job is lost, or the host or client has stopped."""
         with suppress(QuorateError):
             while True:
                 await self._workers.report(self._ref.name, job.id, job.token, ("extend", None))
                 await asyncio.sleep(self._limits.ttl_s / 3)
-        attempt.end()
+        resolve(lost)
 
     def _decline(self, job: Job[Any], error: Exception) -> Verdict:
         why = _text(error)
@@ -453,8 +447,10 @@ def _is_named(kind: type, name: str) -> bool:
     )
 
 
-def _interrupted(job: Job[Any], stage: Stage, work: asyncio.Future[Any]) -> Verdict:
-    """Return the report of a handler that was cancelled. It may have finished all the same."""
+async def _interrupt(job: Job[Any], stage: Stage, work: asyncio.Future[Any]) -> Verdict:
+    """Cancel a handler, and return its report. It may finish all the same."""
+    work.cancel()
+    await asyncio.wait([work], timeout=CLEAN_UP_S)
     if work.done() and not work.cancelled() and work.exception() is None:
         return _result(job, stage, work.result())
     return "release", 0

@@ -259,9 +259,10 @@ class Job[T](PublicApi, Awaitable[Any]):
             Unavailable: The cluster did not answer in time. `outcome` says whether the change may
                 have happened.
         """
+        ref = self._ref
         once = self._ref.transport.once
         with write_in_flight():
-            await once.again(lambda s: self._ref.jobs.cancel(s, self._ref.name, self.id), **change)
+            await once.again(lambda s: ref.jobs.cancel(s, ref.name, self.id), **change)
 
     def __repr__(self) -> str:
         return f"<Job {self.id!r} of {self._ref.name!r}>"

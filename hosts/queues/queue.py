@@ -157,11 +157,13 @@ class Queue(Generic[V]):
         ]
         self._ref = QueueRef(way, jobs, name, check_type(type) or object)
         rules: dict[str, Any] = {"ttl_s": ttl, "jobs_max": jobs_max, "key_limit": key_limit}
-        if self._retry is not None:
-            rules |= zip(
-                ("tries", "delay_s", "delay_max_s"), _tries(self._retry) or (), strict=True
-            )
-            rules["on"] = _on(self._retry) or None
+        if policy := self._retry:
+            rules |= {
+                "tries": policy.tries,
+                "delay_s": policy.delay,
+                "delay_max_s": policy.delay_max,
+            }
+            rules["on"] = _on(policy) or None
         if stages is not None:
             rules["stages"] = [_tries(stage.retry) for stage in self._stages]
             stages_on = [_on(stage.retry) for stage in self._stages]

@@ -17,6 +17,7 @@ from quorate.core.machine.jobs.job_commands import Cursor, NewJob, Options, Take
 from quorate.core.machine.jobs.job_rows import RESULTS, JobRow
 from quorate.core.machine.large_values import MAGIC, REFERENCE_BYTES
 from quorate.core.machine.timestamped_records import read_stamped
+from quorate.core.system.tasks import retrieve_error
 from quorate.core.values import codec
 from quorate.hosts.queues.worker_messages import CALL_S, Report, size_of
 
@@ -128,8 +129,7 @@ class Writes:
         command = job_commands.exchange(queue, self._now_ms(), reports, take)
         with suppress(QuorateError):
             sent = self._group.submitter.submit_nowait(command, len(codec.dumps(command)), CALL_S)
-            answer = cast("asyncio.Future[object]", sent.waiter)
-            answer.add_done_callback(lambda _: answer.exception())
+            cast("asyncio.Future[object]", sent.waiter).add_done_callback(retrieve_error)
 
     async def retry(
         self, left_s: float, queue: str, id_: str, request_id: str, revision: int
