@@ -271,9 +271,13 @@ class BodyScope:
 
     def __init__(self, body: Body, run: RunRow, rows: Mapping[str, StepRow]) -> None:
         self._body = body
+        self._sequencer = body.sequencer
+        self._history = body.history
         self._run = run
         self.rows = rows
         self.check_call = body.check_call
+        self.has_result = body.is_recorded
+        self.start_task = body.start_task
         self.children: Children | None = None
         """Makes the calls, unless this execution writes nothing."""
         self._counts: Counter[str] = Counter()
@@ -332,30 +336,30 @@ class BodyScope:
 
         Its tasks may swallow their cancellation then, and must not make ordinary calls.
         """
-        sequencer = self._body.sequencer
+        sequencer = self._sequencer
         return self.is_stopped if sequencer.outcome.done() else bool(sequencer.scheduler.current)
 
     @property
     def is_stopped(self) -> bool:
         """Whether the execution has ended with no answer."""
-        outcome = self._body.sequencer.outcome
+        outcome = self._sequencer.outcome
         return outcome.done() and outcome.result().answer is None
 
     def _next(self, label: str) -> tuple[str, str]:
-        strand = self._body.sequencer.scheduler.current
+        strand = self._sequencer.scheduler.current
         place = f"{strand and strand.id} {label}"
         return place, f"{label}#{digest(f'{place} {self._counts[place]}'):015x}"
 
     def _position(self, label: str, content: str | None = None) -> str:
         """Return the name that the journal has, or will have, for the position of the next call."""
-        strand = self._body.sequencer.scheduler.current
+        strand = self._sequencer.scheduler.current
         name = self._next(label)[1]
         path = strand.lineage.path(label, peek=True)[0] if strand else 0
         if name in self._taken:  # `wait_for` on another Python shifts the calls of a task
             name = f"{label}#{path:015x}"
         is_named_alike = (link := self._link(name)) is not None and link.content == content
         row = self.rows.get(name)
-        if is_named_alike and row is not None and row.asked <= self._body.history.position:
+        if is_named_alike and row is not None and row.asked <= self._history.position:
             return name
         position, link = self._by_path.get(path, ("", None))
         if link and link.path and self._is_free(position, link.path[1]):
@@ -368,7 +372,7 @@ class BodyScope:
 
     def _position_by_content(self, content: str) -> str:
         """Find a call that has no recorded path, unless several finished ones could be meant."""
-        history = self._body.history
+        history = self._history
         finished = self._by_content.get((content, history.position), ())
         if names := [name for name in finished if self._is_free(name, history.rows[name].place)]:
             return "" if names[1:] else names[0]
@@ -376,13 +380,13 @@ class BodyScope:
         return next((name for name in unfinished if name not in self._taken), "")
 
     def _is_free(self, position: str, task_id: int) -> bool:
-        return position not in self._taken and not self._body.history.is_other_task(task_id)
+        return position not in self._taken and not self._history.is_other_task(task_id)
 
     def _take(self, label: str, position: str) -> list[int] | None:
         """Count a call, and return its path."""
         self._counts[self._next(label)[0]] += 1
         self._taken.add(position)
-        strand = self._body.sequencer.scheduler.current
+        strand = self._sequencer.scheduler.current
         return strand and strand.lineage.path(label)
 
     def _link(self, name: str) -> Link | None:
@@ -392,14 +396,10 @@ class BodyScope:
         name = self._position(label)
         if LINK + name in self.rows or self._body.is_recorded(name):
             return True
-        if made_call_without_row(self._run, self._body.history):
+        if made_call_without_row(self._run, self._history):
             self._take(label, name)  # later calls keep their names
             return False
         return True
-
-    def has_result(self, name: str) -> bool:
-        """Return whether an earlier execution has recorded the result of a call."""
-        return self._body.is_recorded(name)
 
     def link_soon(self, name: str, link: Link | None, after: Awaitable[None] | None = None) -> None:
         """Store the link of a plain call, if it has one, before the run ends."""
@@ -478,7 +478,7 @@ class BodyScope:
         """
         if LINK + name in self.rows:
             return
-        sequencer = self._body.sequencer
+        sequencer = self._sequencer
         replaced = [
             method
             for method in sorted(self._recorded_methods if is_child else ())
@@ -498,7 +498,7 @@ class BodyScope:
             sequencer.start_checks[name] = check
 
     def _suspend(self, why: str) -> None:
-        self._body.sequencer.end(Outcome(mismatch=f"{why}. {_HINT}"))
+        self._sequencer.end(Outcome(mismatch=f"{why}. {_HINT}"))
 
     def child_id(self, name: str, child: Child) -> str:
         """Return the ID that `start` will give a child."""
@@ -516,15 +516,11 @@ class BodyScope:
 
     def begin_send(self, name: str) -> bool:
         """Return whether this execution sends a message now, and note that as its effect."""
-        sequencer = self._body.sequencer
+        sequencer = self._sequencer
         if self.children is None or sequencer.outcome.done() or self._body.is_recorded(name):
             return False
         sequencer.final_timeout = None  # the timeout has had an effect
         return True
-
-    def start_task(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
-        """Start a task of the body."""
-        return self._body.start_task(work)
 
     async def record(self, name: str, work: Work, *, is_implicit: bool = False) -> Any:
         """Do work as an internal step, and return its recorded result."""
@@ -548,7 +544,7 @@ class BodyScope:
         if self.children is None or link is None or not self.children.is_resumable(link):
             return id_
         # A recorded result means that the body has dealt with the child's end.
-        if not any(row.startswith(results) for row in self._body.history.rows):
+        if not any(row.startswith(results) for row in self._history.rows):
             self.children.resume(name, link, child)
         return id_
 
@@ -557,8 +553,8 @@ class BodyScope:
         try:
             return await self.record(name, work or (lambda step: step.call(name, child)))
         except asyncio.CancelledError:
-            if self.children is not None and not self._body.sequencer.outcome.done():
-                self._body.sequencer.final_timeout = None  # the timeout has had an effect
+            if self.children is not None and not self._sequencer.outcome.done():
+                self._sequencer.final_timeout = None  # the timeout has had an effect
                 self.children.cancel(name)
             raise
 
@@ -580,7 +576,7 @@ class BodyScope:
 
     def cancel_awaited(self, step: str) -> None:
         """Cancel the children that a step was awaiting when it timed out or was cancelled."""
-        if self.children is not None and not self._body.sequencer.outcome.done():
+        if self.children is not None and not self._sequencer.outcome.done():
             self.children.cancel_awaited(step)
 
     def tell(self, name: str, content: str, tell: Tell) -> None:

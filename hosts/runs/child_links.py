@@ -24,9 +24,9 @@ from quorate.hosts.runs.rows import (
     open_run,
     opening,
     read_run,
-    read_step,
     step_key,
     step_write,
+    steps_under,
 )
 
 if TYPE_CHECKING:
@@ -97,10 +97,9 @@ def is_current_child(machine: Machine, parent: KvRecord, child: KvRecord) -> boo
 
 def links_of(machine: Machine, id_: str) -> Iterator[tuple[str, Link]]:
     """Yield the name and the link of each child of a run."""
-    prefix = step_key(id_, LINK)
-    for record in machine.kv_rows(prefix, STEPS):
-        if (link := link_of(read_step(record.value))) is not None and link.child:
-            yield record.key[len(prefix) :], link
+    for name, row in steps_under(machine, id_, LINK):
+        if (link := link_of(row)) and link.child:
+            yield name, link
 
 
 def described_children(machine: Machine, id_: str) -> list[str]:

@@ -46,7 +46,7 @@ from quorate.hosts.runs.rows import (
     stored_run,
 )
 from quorate.hosts.runs.step_gate import waiting_for
-from quorate.hosts.runs.watch import answer_of, find_run
+from quorate.hosts.runs.watch import answer_of, find_run, wait_until
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -283,8 +283,11 @@ class Children:
             self._runs.check_same(link.child, child, link.agent, call.method)
         if child is not None and not parent_matches(parent, link.child, child):
             link = link._replace(detached=True, independent=False)
-        link = link._replace(path=self.paths.get(name, link.path))
-        link = link._replace(at_ms=self.journal.now_ms(), moved_to=self.moved_to.get(name, ""))
+        link = link._replace(
+            path=self.paths.get(name, link.path),
+            at_ms=self.journal.now_ms(),
+            moved_to=self.moved_to.get(name, ""),
+        )
         put = child_links.link_write(parent, name, link)
         # A proposal that is delayed must not start a child after the parent has failed.
         same = [same_revision(find_run(self._group, parent)[0], RUNS)]
@@ -298,7 +301,7 @@ class Children:
             )
         elif child.status in ("failed", "cancelled") and _is_retried(link):
             put = child_links.link_write(parent, name, link._replace(cancelled_ms=0))
-            await self._retry(record, link, call.body, same, put)
+            await self._retry(record, child, link, call.body, same, put)
         else:
             if not is_linked:
                 await self._check_reuse(record, child, call)
@@ -326,10 +329,15 @@ class Children:
         self._context.on_problem(f"run {journal.id!r}: {warning}")
 
     async def _retry(
-        self, record: KvRecord, link: Link, body: bytes, same: list[Command], put: Command
+        self,
+        record: KvRecord,
+        child: RunRow,
+        link: Link,
+        body: bytes,
+        same: list[Command],
+        put: Command,
     ) -> None:
         id_ = record.key
-        child = read_run(record.value)
         now_ms = self.journal.now_ms()
         if is_being_deleted(self._machine, id_):
             raise NotFound(f"the child run {id_!r} is being deleted, so it cannot be retried")
@@ -383,12 +391,7 @@ class Children:
 
     async def wait_ended(self, id_: str) -> None:
         """Wait until a child has ended or is deleted."""
-        while True:
-            with self._group.subscriptions.under("kv", id_, RUNS) as changes:
-                if open_run(self._machine, id_) is None:
-                    return
-                self._group.check_running()
-                await changes.wait()
+        await wait_until(self._group, id_, lambda: open_run(self._machine, id_) is None)
 
     # --- cancelling -------------------------------------------------------------------------------
 

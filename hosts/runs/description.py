@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import batched, islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core.errors import QuorateError
@@ -58,11 +58,10 @@ def stored_position(machine: Machine, id_: str, agent: str) -> Position:
     is_current = listed and record and listed.mod_revision == record.mod_revision  # not woken since
     if record and is_current and (row := rows.read_step(record.value)):
         return from_fields(Position, codec.decode_value(row.value))
-    prefix = rows.step_key(id_, rows.FAILED)
-    for record in machine.kv_rows(prefix, rows.STEPS):
-        if (row := rows.read_step(record.value)) and row.failed:
+    for name, row in rows.steps_under(machine, id_, rows.FAILED):
+        if row.failed:
             attempts, _, _, error, *_ = row.failed[-1]
-            return Position(record.key[len(prefix) :].removeprefix(rows.OWN), attempts, error)
+            return Position(name.removeprefix(rows.OWN), attempts, error)
     return Position()
 
 
@@ -79,8 +78,7 @@ async def ask_positions(group: Group, run_ids: Sequence[str]) -> dict[str, Posit
 
     async def ask(host: str, ids: list[str]) -> None:
         with suppress(QuorateError):  # it is unreachable
-            for at in range(0, len(ids), SLICE_RUNS):
-                batch = ids[at : at + SLICE_RUNS]
+            for batch in map(list, batched(ids, SLICE_RUNS, strict=False)):
                 reported.update(await group.requests.ask(host, POSITIONS, batch, ASK_MAX_S))
 
     await asyncio.gather(*(ask(host, ids) for host, ids in ids_by_host.items() if host))
@@ -91,8 +89,7 @@ def describe(
     group: Group, id_: str, run: rows.RunRow, status: str, position: Position
 ) -> dict[str, Any]:
     """Return the fields of `Run.describe`, except for `not_undone`."""
-    is_open = run.key and not run.is_over
-    place = place_of(group.machine, id_) if is_open else None
+    place = place_of(group.machine, id_) if run.key and not run.is_over else None
     return {
         "id": id_,
         "agent": run.agent,
@@ -119,9 +116,8 @@ def describe(
 def _warning(group: Group, id_: str, run: rows.RunRow) -> str | None:
     if not run.is_over and group.machine.agent(run.agent) is None:
         return f"agent {run.agent!r} does not exist"
-    records = group.machine.kv_rows(rows.step_key(id_, rows.WARNING), rows.STEPS)
-    steps = filter(None, (rows.read_step(record.value) for record in records))
-    texts = [codec.decode_value(step.value) for step in islice(steps, WARNINGS_MAX)]
+    warnings = rows.steps_under(group.machine, id_, rows.WARNING)
+    texts = [codec.decode_value(row.value) for _, row in islice(warnings, WARNINGS_MAX)]
     if run.may_be_orphaned:  # no agent was left to report its attempts: see `doubtful_steps.py`
         prefix = rows.step_key(id_, rows.ATTEMPT)
         for record in islice(group.machine.kv_rows(prefix, rows.STEPS), WARNINGS_MAX):

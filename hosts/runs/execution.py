@@ -194,7 +194,7 @@ class RunExecution:
         return True
 
     def _unreceived_names(self) -> list[str]:
-        return [] if self._executor is None else self._executor.unreceived_names()
+        return [] if self._executor is None else self._executor.waits.mailbox.names()
 
     async def _may_execute(self, guard: Guard) -> bool:
         """Record that the body starts, or fail the run if the body has crashed too many hosts."""
@@ -402,7 +402,7 @@ class RunExecution:
         executor = self._executor
         if body is None or executor is None:
             return
-        executor.on_messages(messages)  # also after the body's end, for `_takes_late_message`
+        executor.waits.on_messages(messages)  # also after the body's end: `_takes_late_message`
         if body.sequencer.outcome.done():
             return
         if self._deadline is NO_TIMER and self.journal.run.cancelled:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import Context, copy_context
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -78,8 +78,8 @@ class LiveExecutor:
         self._journal = journal
         self._work = work
         self._loop = activation.host.context.loop
-        self._waits = Waits(activation.host.context, journal, lambda: self.sequencer.wake())
-        work.has_timeout = partial(_has_timeout, self._waits)
+        self.waits = Waits(activation.host.context, journal, lambda: self.sequencer.wake())
+        work.has_timeout = partial(_has_timeout, self.waits)
         self._slots: deque[_Slot] = deque()
         self._jobs: dict[RunningStep, asyncio.Task[None] | None] = {}
         self._numbered: dict[Request, _Slot] = {}
@@ -123,14 +123,14 @@ class LiveExecutor:
             name = next(iter(marks))
             if (value := marks.pop(name)) is None:
                 await journal.erase_step(name)
-                continue
-            await self.write_mark(name, value)
+            else:
+                await self.write_mark(name, value)
         for timer in expired_waits:
             if timer.recorded is None and self._counts[True] < TIMERS_MAX:
                 self._counts[True] += 1
                 # The row has no deadline, because a recorded deadline would delay the timer.
                 timer.recorded = self._open_row(timer, journal.now_ms(), FOREVER_MS)
-                await journal.keep_step(self._waits.name(timer), timer.recorded)
+                await journal.keep_step(self.waits.name(timer), timer.recorded)
         expired_waits.clear()
         self._was_suspended = self._is_preparing = False
 
@@ -156,7 +156,7 @@ class LiveExecutor:
                 )
         self._counts[is_timer] += is_counted
         if request.call is None:
-            wait = self._waits.add(request)
+            wait = self.waits.add(request)
             wait.is_ephemeral = is_timer and not wait.has_row and self._counts[True] > TIMERS_MAX
             request.on_cancel = lambda _: self._cancel_wait(wait)
             return
@@ -193,14 +193,14 @@ class LiveExecutor:
     def active(self) -> Active:
         """Return the steps and waits that have not ended."""
         steps = {job.name: job.attempt_ms for job in self._jobs}
-        return Active(steps, self._waits.active(), self._journal.now_ms())
+        return Active(steps, self.waits.active(), self._journal.now_ms())
 
     def position(self) -> Position:
         """Return the step that has failed most often, or else a wait, or else the body's line."""
         lines = self.sequencer.scheduler.waits_at()
         if job := max(self._jobs, key=lambda job: job.failures, default=None):
             return job.position()._replace(waits_at=lines)
-        requests = (wait.request for wait in self._waits.open if wait.request.kind != "timer")
+        requests = (wait.request for wait in self.waits.open if wait.request.kind != "timer")
         waits = (f"{request.kind} {request.of}".rstrip() for request in requests)
         return Position(next(waits, lines[0] if lines else None), waits_at=lines)
 
@@ -307,15 +307,8 @@ class LiveExecutor:
 
     # --- waits ------------------------------------------------------------------------------------
 
-    def on_messages(self, keys: Iterable[str] | None) -> None:
-        self._waits.on_messages(keys)
-
-    def unreceived_names(self) -> list[str]:
-        """Return the names of the stored messages that no recorded `receive` has taken."""
-        return self._waits.mailbox.names()
-
     def _poll(self) -> None:
-        due, unrecorded = self._waits.poll()
+        due, unrecorded = self.waits.poll()
         for wait in due:
             wait.is_queued = True
             self._reserve(wait.request, _State.DUE, wait)
@@ -330,7 +323,7 @@ class LiveExecutor:
 
     def _write(self, wait: Wait, row: StepRow | None, then: Callable[[], object] = tuple) -> None:
         """Write or erase the row of a wait, after its earlier writes."""
-        name = self._waits.name(wait.request)
+        name = self.waits.name(wait.request)
         earlier = wait.write
         journal = self._journal
 
@@ -345,9 +338,9 @@ class LiveExecutor:
     def _cancel_wait(self, wait: Wait) -> None:
         request = wait.request
         scheduler = self.sequencer.scheduler
-        if wait not in self._waits.open or scheduler.closed:
+        if wait not in self.waits.open or scheduler.closed:
             return
-        self._waits.remove(wait)
+        self.waits.remove(wait)
         is_timer = request.kind == "timer"
         if is_timer and wait.is_recorded and scheduler.io_count != request.io_count:
             # A replay repeats the I/O that this timer limited, and needs the full time again.
@@ -363,21 +356,21 @@ class LiveExecutor:
         error = None
         key = ""
         if request.kind == "receive" and not request.done():
-            if messages := self._waits.mailbox.of(request.of):
+            if messages := self.waits.mailbox.of(request.of):
                 key, value = messages.popleft()
-            elif self._waits.is_over(wait):
+            elif self.waits.is_over(wait):
                 seconds = (request.recorded and request.recorded.seconds) or request.seconds
                 late = f"no {request.of!r} was sent within {seconds:g} s"
                 value = b""
                 error = error_parts(Timeout(f"run {self._journal.id!r}: {late}"))
             else:  # an earlier receive took the message
                 slot.state = _State.DROPPED
-                self._waits.requeue(wait)
+                self.waits.requeue(wait)
                 return
         if request.done():
             slot.state = _State.DROPPED
             return
-        self._waits.remove(wait)
+        self.waits.remove(wait)
         if wait.is_ephemeral:
             slot.state = _State.COMMITTED
             return
@@ -388,8 +381,8 @@ class LiveExecutor:
     def _take_back(self, slot: _Slot, wait: Wait, row: StepRow) -> None:
         """Erase the result of a wait that outside code cancelled during its commit."""
         if row.mail:
-            self._waits.mailbox.of(slot.request.of).appendleft((row.mail, row.value))
-            self._waits.offer(slot.request.of)
+            self.waits.mailbox.of(slot.request.of).appendleft((row.mail, row.value))
+            self.waits.offer(slot.request.of)
         slot.state = _State.WRITING
         self._write(wait, None, partial(setattr, slot, "state", _State.DROPPED))
 
@@ -406,8 +399,8 @@ class LiveExecutor:
         return slot is not None and slot.wait is not None and slot.row is not None
 
     def next_result(self) -> tuple[Request, StepRow | None] | None:
-        while self._slots or self._waits.needs_poll:
-            if self._waits.needs_poll and (not self._slots or self._slots[0].state != _State.DUE):
+        while self._slots or self.waits.needs_poll:
+            if self.waits.needs_poll and (not self._slots or self._slots[0].state != _State.DUE):
                 self._poll()
                 continue
             slot = self._slots[0]
@@ -431,7 +424,7 @@ class LiveExecutor:
     def waits_until_ms(self) -> int | None:
         """Return when the first wait ends, if there is no work but recorded waits and children."""
         times = [job.waits_until_ms and job.waits_until_ms() for job in self._jobs]
-        times += [self._waits.until_ms()] if self._waits.open else []
+        times += [self.waits.until_ms()] if self.waits.open else []
         is_busy = self._writes or self._slots or self._work.children.pending or None in times
         return None if is_busy else min(filter(None, times), default=None)
 
@@ -441,7 +434,7 @@ class LiveExecutor:
         Raises:
             Fenced: The agent has left this host.
         """
-        self._waits.stop()
+        self.waits.stop()
         for job in list(self._jobs):
             job.interrupt(keep_result=undoes)
         timeouts = (job.call.timeout_s or 0 for job in self._jobs if job.call.finishes)
@@ -466,7 +459,7 @@ class LiveExecutor:
 
     def stop(self) -> None:
         """Cancel everything at once, because the run leaves this host."""
-        self._waits.stop()
+        self.waits.stop()
         for job in self._jobs:
             job.wanted = False
             job.abandoned = True

@@ -7,7 +7,7 @@ Applying a log entry only notes which runs changed. All other work is done in sl
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -96,6 +96,11 @@ def due_of(machine: Machine, id_: str, run: RunRow) -> int:
     return 0 if row is None else codec.loads(row.value)
 
 
+def current_status(group: Group, id_: str, run: RunRow) -> str:
+    """Return the status that callers see. An open run that is not due yet is waiting."""
+    return status_of(run, waits=due_of(group.machine, id_, run) > group.time.now_ms())
+
+
 class _Orders:
     """The runs that have one status."""
 
@@ -137,8 +142,7 @@ class RunIndex:
     def _clear(self) -> None:
         self._orders = {status: _Orders() for status in STATUSES}
         self._size = 0
-        self._changed: deque[str] = deque()
-        self._is_changed: set[str] = set()
+        self._changed: OrderedDict[str, None] = OrderedDict()
         self._covers_ended = False
         self._build_from: str | None = ""
         """The key at which the build continues; None if it is complete."""
@@ -156,7 +160,7 @@ class RunIndex:
             return
         events = self._group.machine.entry_events
         for key in (*changed_keys(events, RUNS), *changed_keys(events, OPEN_RUNS)):
-            self._note(key.rpartition("*")[2])
+            self._changed[key.rpartition("*")[2]] = None
 
     def on_beat(self) -> None:
         """Catch up in the background, so that a query has little left to do."""
@@ -219,8 +223,7 @@ class RunIndex:
             elif self._build_from is not None:
                 work += self._build(self._build_from)
             elif self._refreshed < goal and self._changed:
-                id_ = self._changed.popleft()
-                self._is_changed.remove(id_)
+                id_, _ = self._changed.popitem(last=False)
                 self._refreshed += 1
                 self._file(id_)
                 work += 1
@@ -231,11 +234,6 @@ class RunIndex:
             if work >= SLICE_RUNS:
                 work = 0
                 yield True
-
-    def _note(self, id_: str) -> None:
-        if id_ not in self._is_changed:
-            self._is_changed.add(id_)
-            self._changed.append(id_)
 
     def _build(self, start: str) -> int:
         """Take in the next stored runs, and return their number."""

@@ -21,12 +21,12 @@ from quorate.hosts.runs.index import (
     TIME_DIGITS,
     Filter,
     RunIndex,
-    due_of,
+    current_status,
     entry_of,
     id_of,
     position_of,
 )
-from quorate.hosts.runs.rows import RUNS, STATUSES, RunRow, read_run, status_of, stored_run
+from quorate.hosts.runs.rows import RUNS, STATUSES, RunRow, read_run, stored_run
 from quorate.hosts.runs.run import Run, service_of
 from quorate.hosts.runs.run_handle_service import RunHandleService, refresh_positions
 from quorate.hosts.runs.sliced_pages import Slices, read_in_slices
@@ -190,17 +190,15 @@ class Listing:
 
     def _matching(self, wanted: Filter, entry: str) -> RunRow | None:
         """Return the row of an entry's run, if that still exists and is wanted."""
-        machine = self._group.machine
         id_ = id_of(entry)
         if not wanted.admits(entry) or not fnmatchcase(id_, self._query.pattern):
             return None
-        run = stored_run(machine, id_)
+        run = stored_run(self._group.machine, id_)
         if run is None or entry_of(id_, run) != entry:
             return None
-        if not self._query.status:
-            return run
-        waits = due_of(machine, id_, run) > self._group.time.now_ms()
-        return run if status_of(run, waits=waits) in wanted.statuses else None
+        if self._query.status and current_status(self._group, id_, run) not in wanted.statuses:
+            return None
+        return run
 
 
 async def describe_all(

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final
 
@@ -52,6 +52,16 @@ RUN_BYTES_MAX: Final = 16 * 1024 * 1024
 
 def _size_bytes(piece: Piece) -> int:
     return PIECE_OVERHEAD_BYTES + (0 if isinstance(piece, int) else len(piece))
+
+
+def _running(
+    task: asyncio.Task[None] | None, work: Callable[[], Coroutine[Any, Any, None]]
+) -> asyncio.Task[None]:
+    """Return `task` if it still runs, and otherwise a new task for `work`."""
+    if task is None or task.done():
+        task = start_task(asyncio.get_running_loop(), work())
+        task.add_done_callback(retrieve_error)
+    return task
 
 
 def speaker_prefix(generation: int) -> str:
@@ -116,9 +126,7 @@ class RunOutput:
         self._note(step, piece)
         self._waiting.append((step, piece))
         self._waiting_bytes += _size_bytes(piece)
-        if self._writer is None or self._writer.done():
-            self._writer = start_task(asyncio.get_running_loop(), self._write_on())
-            self._writer.add_done_callback(retrieve_error)
+        self._writer = _running(self._writer, self._write_on)
 
     async def add(self, step: str, piece: bytes) -> None:
         """Queue an item. Raises `LimitExceeded`, `Fenced`."""
@@ -148,9 +156,7 @@ class RunOutput:
         """Wait until all items emitted so far are committed. Raises `Fenced`."""
         wanted = self._kept + len(self._waiting)
         while self._kept < wanted:
-            if self._write is None or self._write.done():
-                self._write = start_task(asyncio.get_running_loop(), self._write_row())
-                self._write.add_done_callback(retrieve_error)
+            self._write = _running(self._write, self._write_row)
             await shield(self._write)  # a row that was begun is never left in doubt
 
     async def _write_on(self) -> None:

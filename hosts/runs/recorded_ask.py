@@ -46,16 +46,18 @@ class RecordedAsk:
     def __init__(
         self, scope: BodyScope, link: Link, to: To, body: bytes, known: ProxyTypeInfo
     ) -> None:
-        self._calls, self.target, self.method, self._options = to
+        self._calls, self.target, self.method, options = to
+        assert options is not None
+        self._options = options
         self._name = link.step
         self._link = link
         self._body = body
         self._known = known
-        self.is_stoppable = is_stoppable(self._options or {}, known)
+        self.is_stoppable = is_stoppable(options, known)
         self._sent: AskHandle | None = None
         self._scope = scope
         self._work = idempotent_attempt()
-        self._is_implicit = OWNER in (self._options or ())
+        self._is_implicit = OWNER in options
         self._is_only_copy = False
         self.future: asyncio.Future[Any] | None = None
         # The body may end without waiting, before the step has started.
@@ -106,7 +108,7 @@ class RecordedAsk:
             if is_implicit and self._sent and not self.future:  # a `proxy.ask` need not be awaited
                 self._sent.cancel()
             raise
-        if self._is_only_copy and self._options and IMPLICIT in self._options:
+        if self._is_only_copy and IMPLICIT in self._options:
             self._calls.release([release_name(self._options["request_id"])])
         answer = unmarked(recorded)
         if "run" in answer:
@@ -131,7 +133,7 @@ class RecordedAsk:
             result = await shield(sent.future)
         except RunStarted as started:
             return {"run": started.run}
-        if IMPLICIT in (self._options or ()) and not sent.flags & HAS_EFFECT:
+        if IMPLICIT in self._options and not sent.flags & HAS_EFFECT:
             step.note_read()
         if type(result) is MarkedValue:
             return codec.decode_marked(_RESULT_PREFIX + result.data)

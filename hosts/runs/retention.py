@@ -127,15 +127,15 @@ def next_deletes(machine: Machine, record: KvRecord) -> list[Command]:
     id_ = record.key
     room = DELETES_AT_ONCE - 3
     deletes = list(islice(_part_deletes(machine, id_), room))
+    run = read_run(record.value)
     if len(deletes) < room:
-        times_ms = (0, read_run(record.value).changed_ms)
-        unlist = [commands.delete(_ended_key(at_ms, id_), ENDED) for at_ms in times_ms]
+        unlist = [commands.delete(_ended_key(at_ms, id_), ENDED) for at_ms in (0, run.changed_ms)]
         return [*deletes, *unlist, commands.delete(id_, RUNS)]
     if is_being_deleted(machine, id_):
         return deletes
     # Writing the run's row again makes a concurrent `retry()` fail its comparison.
     mark = commands.put(_ended_key(0, id_), codec.dumps(None), ns=ENDED)
-    return [mark, run_write(id_, read_run(record.value))]
+    return [mark, run_write(id_, run)]
 
 
 def next_erasures(machine: Machine, record: KvRecord) -> list[Command]:
@@ -377,10 +377,7 @@ class OrphanedRuns(RunCleanup):
                     return False
         why = error_parts(AgentNotFound(f"agent {agent!r} does not exist"))
         failed = run._replace(status="failed", error=why, changed_ms=now_ms, suspended="")
-        command = commands.txn(
-            [same_revision(record, RUNS)],
-            [run_write(id_, failed)],
-        )
+        command = commands.txn([same_revision(record, RUNS)], [run_write(id_, failed)])
         if not await self._propose(command, 1000 + len(record.value)):
             return False
         run = stored_run(machine, id_)

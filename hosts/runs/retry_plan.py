@@ -21,9 +21,9 @@ from quorate.hosts.runs.rows import (
     RunRow,
     StepRow,
     kind_of,
-    read_step,
     step_key,
     step_write,
+    steps_under,
 )
 
 if TYPE_CHECKING:
@@ -120,5 +120,4 @@ def retry_writes(
 
 def steps_of(machine: Machine, id_: str) -> dict[str, StepRow]:
     """Return all rows of a run's journal, by name."""
-    rows = ((row.key, read_step(row.value)) for row in machine.kv_rows(f"{id_}*", STEPS))
-    return {key[len(id_) + 1 :]: step for key, step in rows if step is not None}
+    return dict(steps_under(machine, id_))

@@ -9,6 +9,7 @@ commit writes them.
 from __future__ import annotations
 
 import zlib
+from collections.abc import Iterator
 from typing import Any, Final, Literal, NamedTuple
 
 from quorate.core.errors import UsageError
@@ -349,6 +350,14 @@ def read_step(data: bytes) -> StepRow | None:
     """Decode a step's row. Returns None for a step that must be done again."""
     fields = _fields_of(data)
     return None if fields is None else from_fields(StepRow, fields)
+
+
+def steps_under(machine: Machine, id_: str, prefix: str = "") -> Iterator[tuple[str, StepRow]]:
+    """Yield a run's rows whose names start with `prefix`, each with the rest of its name."""
+    start = step_key(id_, prefix)
+    for record in machine.kv_rows(start, STEPS):
+        if (row := read_step(record.value)) is not None:
+            yield record.key.removeprefix(start), row
 
 
 def type_of(error: list[Any]) -> str:

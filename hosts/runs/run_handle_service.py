@@ -32,7 +32,7 @@ from quorate.hosts.runs.call_scopes import (
 )
 from quorate.hosts.runs.concurrency_keys import QUEUED_MS
 from quorate.hosts.runs.counters import has_messages
-from quorate.hosts.runs.index import due_of
+from quorate.hosts.runs.index import current_status
 from quorate.hosts.runs.retention import is_being_deleted, next_deletes
 from quorate.hosts.runs.retry_plan import retry_writes, steps_of
 from quorate.hosts.runs.rows import (
@@ -48,8 +48,8 @@ from quorate.hosts.runs.rows import (
     opening,
     read_run,
     read_step,
-    status_of,
     step_key,
+    steps_under,
     stored_run,
     waking,
     without_failed_undos,
@@ -97,9 +97,7 @@ class RunHandleService:
 
     @property
     def status(self) -> str:
-        _, run = self._find()
-        waits = due_of(self._group.machine, self.id, run) > self._group.time.now_ms()
-        return status_of(run, waits=waits)
+        return current_status(self._group, self.id, self._find()[1])
 
     def describe(self) -> dict[str, Any]:
         _, run = self._find()
@@ -124,9 +122,8 @@ class RunHandleService:
         return self.describe() | found | {"waits_at": [*self._position(self._find()[1]).waits_at]}
 
     def not_undone(self) -> list[str]:
-        prefix = step_key(self.id, UNDO)
-        rows = ((row, read_step(row.value)) for row in self._group.machine.kv_rows(prefix, STEPS))
-        names = [row.key[len(prefix) :] for row, step in rows if step and step.error is not None]
+        undos = steps_under(self._group.machine, self.id, UNDO)
+        names = [name for name, undo in undos if undo.error is not None]
         run = stored_run(self._group.machine, self.id)
         if run and run.may_be_orphaned:
             steps = steps_of(self._group.machine, self.id)
@@ -270,23 +267,23 @@ class RunHandleService:
         self, changes: Callable[[RunRow], Changes | None], size_bytes: int, left_s: float
     ) -> None:
         """Apply `changes(run)` with optimistic concurrency. If it returns None, do nothing."""
-        until = self._group.clock.monotonic() + left_s
+        left = countdown(self._group.clock, left_s)
         await catch_up(self._group, self.id, left_s)
         for _ in range(TRIES):
             record, run = self._find()
             wanted = changes(run)
-            if wanted is None or await self._if_same(record, wanted, size_bytes, until):
+            if wanted is None or await self._if_same(record, wanted, size_bytes, left()):
                 return
         raise Refused(
             f"run {self.id!r} kept changing concurrently; nothing was done, so retry the call"
         )
 
-    async def _if_same(self, record: KvRecord, to: Changes, size_bytes: int, until: float) -> bool:
+    async def _if_same(self, record: KvRecord, to: Changes, size_bytes: int, left_s: float) -> bool:
         return await transact(
             self._group,
             commands.txn([same_revision(record, RUNS), *to[0]], to[1]),
             size_bytes + len(record.value) + 500 * len(to[1]),
-            max(0.0, until - self._group.clock.monotonic()),
+            left_s,
             f"run {self.id!r}",
         )
 
@@ -297,7 +294,7 @@ class RunHandleService:
 
     async def _retry(self, step: str, request_id: str, left_s: float) -> None:
         group = self._group
-        until = group.clock.monotonic() + left_s
+        left = countdown(group.clock, left_s)
         await group.read_point("linearizable", left_s)
         record, run = self._find()
         if request_id and request_id == run.retried:
@@ -326,7 +323,7 @@ class RunHandleService:
         last = [*(groups.pop() if groups else ()), *opening(self.id, again, 0)]
         for at, writes in enumerate(batches([*groups, last])):
             with OutcomeTracker(may_be_applied=at > 0):
-                if await self._if_same(record, ([], writes), 0, until):
+                if await self._if_same(record, ([], writes), 0, left()):
                     continue
                 if step or not is_suspended:
                     raise Refused(f"another caller changed run {self.id!r} meanwhile")
@@ -340,7 +337,7 @@ class RunHandleService:
         """Write to an ended run until it is gone or nothing is left. Return whether it existed."""
         group = self._group
         seconds = self._group.seconds(timeout)
-        until = group.clock.monotonic() + seconds
+        left = countdown(group.clock, seconds)
         await group.read_point("linearizable", seconds)
         first = record = group.machine.kv_get(self.id, RUNS)
         outcome = OutcomeTracker()
@@ -353,8 +350,8 @@ class RunHandleService:
                 if not (writes := next_writes(group.machine, record)):
                     break
                 with outcome:
-                    outcome.may_be_applied |= await self._if_same(record, ([], writes), 0, until)
-            elif (left_s := until - group.clock.monotonic()) > 0:
+                    outcome.may_be_applied |= await self._if_same(record, ([], writes), 0, left())
+            elif left_s := left():
                 # Its host may still repeat the write that ended it.
                 with group.subscriptions.under("kv", key, OPEN_RUNS) as changes:
                     group.check_running()

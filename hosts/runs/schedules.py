@@ -195,7 +195,7 @@ class Schedules(LeaderTask):
         self, name: str, change: Callable[[ScheduleRow | None], ScheduleRow | None], until: float
     ) -> None:
         """Replace a schedule by `change` of it. Repeat that if it was changed meanwhile."""
-        while (left_s := until - self._now()) > 0:
+        while left_s := self._left_s(until):
             record = self._group.machine.kv_get(name, SCHEDULES)
             row = change(None if record is None else read_schedule(record))
             if await self._replace(name, record, row, None, left_s):

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from typing import Final
 
 CHUNK_ENTRIES_MAX: Final = 1024
-Span = tuple[str, str | None]
-"""The keys with start <= key < stop. A stop of None is the end."""
+Span = tuple[str, str]
+"""The keys with start <= key < stop."""
 
 
 class SortedEntries:
@@ -25,10 +25,10 @@ class SortedEntries:
         self._lasts: list[str] = []
         """For each chunk, a key that is not below its own keys, and below those of the next."""
 
-    def _seek(self, key: str | None) -> tuple[int, int]:
-        """Return the chunk and the position at which `key` belongs. None is the end."""
-        at = len(self._lasts) if key is None else bisect_left(self._lasts, key)
-        if key is None or at == len(self._lasts):
+    def _seek(self, key: str) -> tuple[int, int]:
+        """Return the chunk and the position at which `key` belongs."""
+        at = bisect_left(self._lasts, key)
+        if at == len(self._lasts):
             return at, 0
         return at, bisect_left(self._chunks[at], key, key=self._key)
 

@@ -17,6 +17,7 @@ from quorate.core.coordination.key_pages import key_pages
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.write_batch import OPEN_RUNS
+from quorate.core.structures.type_guards import is_int
 from quorate.core.values import codec
 from quorate.hosts.agents.model.envelope import decode_call, shortened_trace
 from quorate.hosts.agents.model.named_tuples import from_fields
@@ -66,9 +67,9 @@ class Active(NamedTuple):
 
 def check_page(offset: object, limit: object) -> None:
     """Validate the arguments of `Run.timeline`. Raises `UsageError`."""
-    if offset is not None and (type(offset) is not int or offset < 0):
+    if offset is not None and not is_int(offset):
         raise UsageError(f"offset= must be a non-negative integer, not {offset!r:.60}")
-    if type(limit) is not int or not 0 < limit <= PAGE_ENTRIES_MAX:
+    if not is_int(limit, 1, PAGE_ENTRIES_MAX):
         raise UsageError(
             f"limit= must be an integer from 1 to {PAGE_ENTRIES_MAX}, not {limit!r:.60}"
         )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
@@ -20,6 +21,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.machine import commands
+from quorate.core.structures.type_guards import is_int
 from quorate.core.values import codec
 from quorate.hosts.agents.model.durable import TakenBack
 from quorate.hosts.agents.model.envelope import error_of
@@ -114,6 +116,16 @@ async def wait_caught_up(group: Group, id_: str) -> None:
         await asyncio.sleep(AGAIN_S)
 
 
+async def wait_until(group: Group, id_: str, condition: Callable[[], bool]) -> None:
+    """Wait until a condition on the row of a run is true."""
+    while True:
+        with group.subscriptions.under("kv", id_, RUNS) as changes:
+            if condition():
+                return
+            group.check_running()
+            await changes.wait()
+
+
 def is_reported(run: RunRow) -> bool:
     """Return whether to report a suspension to the caller. A caller inside a run waits instead."""
     return bool(run.suspended) and not (run.cancelled or run.awaits_move or is_in_run())
@@ -132,12 +144,7 @@ async def check_suspension(group: Group, id_: str) -> None:
         await group.propose(
             commands.txn([same_revision(record, RUNS)], [waking(id_, run)]), 1000, None
         )
-        while True:
-            with group.subscriptions.under("kv", id_, RUNS) as changes:
-                if find_run(group, id_)[0].version != record.version:
-                    break
-                group.check_running()
-                await changes.wait()
+        await wait_until(group, id_, lambda: find_run(group, id_)[0].version != record.version)
     run = find_run(group, id_)[1]
     if is_reported(run):
         raise StepsChanged(suspension_text(id_, run))
@@ -154,7 +161,7 @@ def suspension_text(id_: str, run: RunRow) -> str:
 
 class _Follower:
     def __init__(self, group: Group, id_: str, after: int) -> None:
-        if type(after) is not int or after < 0:
+        if not is_int(after):
             raise UsageError(
                 "after= must be a cursor from an earlier read (a non-negative integer), not "
                 f"{after!r:.60}"

@@ -15,6 +15,7 @@ from types import CodeType
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 from zlib import crc32
 
+from quorate.core.calls.retry import group_members
 from quorate.core.coordination.claims import on_claim
 from quorate.core.errors import AgentError, LimitExceeded, Timeout, Unavailable, UsageError
 from quorate.core.machine.large_values import REFERENCE_BYTES
@@ -468,9 +469,7 @@ def _signature(function: Callable[..., Any]) -> inspect.Signature:
 
 
 def _leaves(error: BaseException) -> Generator[BaseException]:
-    members: tuple[BaseException, ...] = getattr(error, "exceptions", ())
-    if not isinstance(error, BaseExceptionGroup):
+    if not (members := group_members(error)):
         yield error
-        return
     for one in members:
         yield from _leaves(one)

@@ -18,6 +18,7 @@ from types import FrameType
 from typing import Any, Final
 from weakref import WeakKeyDictionary, WeakSet
 
+from quorate.core.system.tasks import resolve
 from quorate.hosts.runs.replay import asyncio_internals as internals
 from quorate.hosts.runs.replay.loop_patch import Callback, LoopPatch, ReadyCallback
 from quorate.hosts.runs.replay.requests import Request
@@ -40,7 +41,6 @@ ROUNDS_AT_ONCE: Final = 50
 """The rounds of callbacks that run before the scheduler yields to the event loop."""
 ROUNDS_TO_SETTLE: Final = 1000
 """The rounds after which a busy body is assumed to spin, and counts as settled."""
-_EAGER: Final[object] = getattr(asyncio, "eager_task_factory", None)
 
 _owner: ContextVar[BodyScheduler | None] = ContextVar("quorate_body", default=None)
 _frame: Final = sys._getframe  # pyright: ignore[reportPrivateUsage]
@@ -244,8 +244,7 @@ class BodyScheduler:
         held = self._held
         self._held = []
         for gate in held:
-            if not gate.done():
-                gate.set_result(None)
+            resolve(gate)
 
     def blocked(self) -> BlockedOn:
         """Return the most that can wake any task of the settled body."""
@@ -336,7 +335,7 @@ class BodyScheduler:
         self._created = strand.number = self._created + 1
         self.starting = strand
         try:
-            if self._hooks.factory is None or self._hooks.factory is _EAGER:
+            if self._hooks.factory in (None, asyncio.eager_task_factory):
                 options.pop("eager_start", None)
                 task: asyncio.Task[Any] = StableHashTask(strand, loop=self._loop, **options)
             else:

@@ -10,6 +10,8 @@ from hashlib import blake2b
 from operator import attrgetter, methodcaller
 from typing import Any, Final, Protocol, Self, cast
 
+from quorate.core.structures.type_guards import is_list_or_tuple
+
 DIGEST_MASK: Final = (1 << 60) - 1
 _is_done: Final = methodcaller("done")
 SIMPLE_CHARS_MAX: Final = 256
@@ -216,7 +218,7 @@ def start_in_given_order(strands: list[BodyTask], given: object) -> None:
         strands: The new tasks, in the order in which they will start.
         given: The argument of `as_completed`.
     """
-    listed = cast("list[object]", given) if isinstance(given, list | tuple) else []
+    listed = given if is_list_or_tuple(given) else ()
     index = {id(one): at for at, one in enumerate(listed)}
 
     def key(coroutine: Any) -> tuple[int, str]:

@@ -42,7 +42,7 @@ def small(monkeypatch):
 KEYS = st.text("abc", max_size=3)
 
 
-@given(st.lists(KEYS, max_size=60), KEYS, st.none() | KEYS, st.integers(1, 9))
+@given(st.lists(KEYS, max_size=60), KEYS, st.just("z") | KEYS, st.integers(1, 9))
 def test_sorted_entries_equal_a_sorted_list(toggled, start, stop, limit):
     entries, present = sorted_entries.SortedEntries(lambda one: one[::-1]), set()
     with pytest.MonkeyPatch.context() as patch:
@@ -51,7 +51,7 @@ def test_sorted_entries_equal_a_sorted_list(toggled, start, stop, limit):
             assert entries.get(key) == (key[::-1] if key in present else None)
             (entries.remove if key in present else entries.add)(key[::-1])
             present ^= {key}
-    wanted = [key[::-1] for key in sorted(present) if start <= key and (stop is None or key < stop)]
+    wanted = [key[::-1] for key in sorted(present) if start <= key < stop]
     assert entries.count((start, stop)) == len(wanted)
     assert entries.take((start, stop), limit) == wanted[:limit]
     assert entries.take((start, stop), limit, reverse=True) == wanted[::-1][:limit]
