@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 import json
 import uuid
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
@@ -258,6 +258,9 @@ class QuorateSession:
             elif head.ttl is not None:
                 await self._renew(head)
                 conditions.append(quorate.value(renewed) == True)  # noqa: E712
+        await self._write(conditions, writes)
+
+    async def _write(self, conditions: Iterable[Any], writes: Iterable[Any]) -> None:
         if not (await self._rows.txn(quorate.If(*conditions), quorate.Then(*writes))).succeeded:
             raise _Conflict
 
@@ -286,8 +289,7 @@ class QuorateSession:
         for some in transactions(batches, lambda batch: len(batch.value)):
             same = (quorate.revision(batch.key) == batch.revision for batch in some)
             puts = (quorate.put(batch.key, batch.value, ttl=head.batch_ttl) for batch in some)
-            if not (await self._rows.txn(quorate.If(*same), quorate.Then(*puts))).succeeded:
-                raise _Conflict
+            await self._write(same, puts)
 
     async def _clear(self) -> None:
         await self._rows.txn(quorate.Then(quorate.delete(self._head_key)))

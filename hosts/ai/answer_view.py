@@ -32,7 +32,7 @@ from quorate.hosts.ai.events import (
     ThinkingDelta,
     ToolProgress,
 )
-from quorate.hosts.ai.files import all_parts
+from quorate.hosts.ai.files import all_parts, map_parts
 from quorate.hosts.ai.question_ids import digest, set_view, view_in
 from quorate.hosts.ai.stored_events import PAGE_BYTES_MAX, Stored, bounded, bounded_args, stored
 
@@ -131,7 +131,7 @@ def _with_clipped_results(message: ModelMessage, chars: int | None) -> ModelMess
             return replace(part, content=clip(part.content, chars))
         return part
 
-    return replace(message, parts=[*map(clipped, message.parts)])
+    return map_parts(clipped, message)
 
 
 def _values(messages: Sequence[ModelMessage]) -> dict[str, Any]:

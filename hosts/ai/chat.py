@@ -33,6 +33,7 @@ from quorate.core.errors import (
     StartFailed,
     UsageError,
 )
+from quorate.core.structures.type_guards import is_int
 from quorate.core.values import typed
 from quorate.hosts.agents.model.durable import DurableOptions, durable, fitting_id, request_id
 from quorate.hosts.agents.model.hooks import options, shared
@@ -105,7 +106,7 @@ def _this_run() -> Steps:
 
 
 def _number(name: str, value: object) -> int:
-    if type(value) is not int or not 0 <= value < 1 << 60:
+    if not is_int(value, 0, NO_CUT - 1):
         raise UsageError(f"{name} must be a non-negative integer, not {value!r:.60}")
     return value
 
@@ -239,6 +240,9 @@ class Chat(Agent):
             AskFirst(self.name, new.ask_first).check_early(new.tools, agent.toolsets)
             await self._append(settings_event(changed))
         return changed
+
+    async def _latest_settings(self) -> Settings:
+        return settings_of(self, (await self._transcript.read()).settings)
 
     @shared
     async def unused_args(self, args: dict[str, Any]) -> list[str]:
@@ -415,7 +419,7 @@ class Chat(Agent):
         settings = settings_of(self, conversation.settings)
         if (body := _this_run()).retries:
             # The model may be why it failed. Other settings would change the recorded steps.
-            latest = settings_of(self, (await self._transcript.read()).settings)
+            latest = await self._latest_settings()
             settings = replace(settings, model=latest.model, model_settings=latest.model_settings)
         shortener = Shortener(self.name, settings, await model_of(settings, self.agents))
         gate = AskFirst(self.name, settings.ask_first)
@@ -472,10 +476,12 @@ class Chat(Agent):
         ahead, version = await step(
             "line up", self._line_up, _this_run().id, text[:SHOWN_CHARS], chars, files_bytes
         )
-        if ahead and (body := current_run.get()) is not None:
+        if ahead:
             # It only waits for other runs, so it must not keep the chat on a host that stops.
-            wait = StepCall(lambda: self._version_behind(ahead, files_bytes), is_internal=True)
-            version = await body.step("wait", wait._replace(retry=AGAIN))
+            wait = StepCall(
+                lambda: self._version_behind(ahead, files_bytes), retry=AGAIN, is_internal=True
+            )
+            version = await _this_run().step("wait", wait)
         return await self._transcript.read(version)
 
     async def _context(
@@ -502,7 +508,7 @@ class Chat(Agent):
         await self._transcript.store_parts(parts)
 
     async def _check_fits(self, chars: int, files_bytes: int) -> None:
-        settings = settings_of(self, (await self._transcript.read()).settings)
+        settings = await self._latest_settings()
         if chars > settings.context_chars_max:
             raise LimitExceeded(
                 f"the question has {chars} characters, but the limit is "
@@ -820,7 +826,7 @@ class Chat(Agent):
 
     async def _deny_if_overtaken(self) -> None:
         if len(line := await self._line()) > 1:
-            settings = settings_of(self, (await self._transcript.read()).settings)
+            settings = await self._latest_settings()
             if settings.when_unapproved == "deny":
                 await self._approvals.overtake()
                 self._delegation.deny_all(line[0].run, OVERTAKEN["reason"])

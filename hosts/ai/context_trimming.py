@@ -32,7 +32,7 @@ from quorate.core.errors import LimitExceeded
 from quorate.hosts.ai import durable_backend, files
 from quorate.hosts.ai.budget import never_fits
 from quorate.hosts.ai.conversation import Conversation, Event, clip, clip_call, is_summary, omitted
-from quorate.hosts.ai.partial_answer import FAILED, STOPPED
+from quorate.hosts.ai.partial_answer import FAILED, STOPPED, own_messages
 from quorate.hosts.ai.public_errors import log
 from quorate.hosts.ai.question_ids import by_question
 from quorate.hosts.ai.settings import Settings
@@ -152,15 +152,17 @@ class Shortener(AbstractCapability[Any]):
         earlier = conversation.context_chars()
         sizes = [
             min(chars, self._part_chars_max or chars)
-            for message in _own(ctx)
+            for message in own_messages(ctx)
             for part in message.parts
-            if (chars := _part_chars(part, message is _own(ctx)[0])) > CLIPPED_CHARS_MIN
+            if (chars := _part_chars(part, message is own_messages(ctx)[0])) > CLIPPED_CHARS_MIN
         ]
         longest = max(sizes, default=0)
         if longest > CLIPPED_CHARS_MIN and sum(sizes) > earlier:
             self._check_allowed(limit)
             self._part_chars_max = max(longest // 2, CLIPPED_CHARS_MIN)
-        elif earlier and not never_fits(replace(request_context, messages=_own(ctx)[:1]), error):
+        elif earlier and not never_fits(
+            replace(request_context, messages=own_messages(ctx)[:1]), error
+        ):
             covers = conversation.covers_for(earlier // 2)
             if covers > conversation.window()[0]:
                 chars_max = max(earlier // 4, CLIPPED_CHARS_MIN)
@@ -216,7 +218,7 @@ class Shortener(AbstractCapability[Any]):
         messages = list(request_context.messages)
         if self.note is not None:
             context = self._conversation.context()
-            responses = sum(one.kind == "response" for one in (*context, *_own(ctx)))
+            responses = sum(one.kind == "response" for one in (*context, *own_messages(ctx)))
             messages = _last(messages, responses)
             if self.note["summary"]:
                 messages.insert(0, context[0])
@@ -226,10 +228,6 @@ class Shortener(AbstractCapability[Any]):
             messages = omit(messages, ctx)
         request_context.messages = messages
         return request_context
-
-
-def _own(ctx: RunContext[Any]) -> list[ModelMessage]:
-    return [one for one in ctx.messages if one.run_id == ctx.run_id]
 
 
 def _ended_early(exchange: Sequence[ModelMessage]) -> bool:
@@ -255,7 +253,7 @@ def _described(messages: Sequence[ModelMessage], ctx: RunContext[Any]) -> list[M
     def changed(part: Any) -> Any:
         return part if part is question else files.described(part)
 
-    earlier = (replace(one, parts=[*map(changed, one.parts)]) for one in messages[:stop])
+    earlier = (files.map_parts(changed, one) for one in messages[:stop])
     return [*earlier, *messages[stop:]]
 
 
@@ -283,7 +281,7 @@ def _with_clipped_parts(
     answering = False
     for one in messages:
         answering = answering or (one.kind == "response" and one.run_id == run_id)
-        found.append(replace(one, parts=[*map(clipped, one.parts)]) if answering else one)
+        found.append(files.map_parts(clipped, one) if answering else one)
     return found
 
 

@@ -129,7 +129,7 @@ def _clipped(messages: Sequence[ModelMessage], chars: int) -> Iterator[ModelMess
     for message in messages:
         parts: list[Any] = []
         for part in message.parts:
-            if isinstance(part, UserPromptPart) and not isinstance(part.content, str):
+            if files.has_items(part):
                 items = [one if files.reference(one) else clip(one, chars) for one in part.content]
                 parts.append(replace(part, content=[one for one in items if one]))
             elif isinstance(part, UserPromptPart | ToolReturnPart | TextPart):

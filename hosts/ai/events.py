@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, cast, get_args
 from pydantic_core import from_json
 
 from quorate.core.errors import QuorateError, UsageError
+from quorate.core.structures.type_guards import is_int
 from quorate.hosts.agents.model.durable import TakenBack
 from quorate.hosts.ai.values import Reply, Usage
 from quorate.hosts.runs.result_metadata import note_of, with_note
@@ -257,6 +258,6 @@ def events_of(run: Run[Any], *, after: int = 0) -> ChatEvents:
         raise UsageError(
             f"events_of() takes a run, not {run!r:.60}: use `await host.runs.start(chat.say(...))`"
         )
-    if type(after) is not int or after < 0:
+    if not is_int(after):
         raise UsageError(f"after= must be a cursor (a non-negative integer), not {after!r:.60}")
     return ChatEvents(run, after)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from hashlib import sha256
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple, TypeGuard, cast
 
 from pydantic import ConfigDict, TypeAdapter, ValidationError
 from pydantic_ai import RunContext
@@ -30,6 +30,7 @@ from pydantic_ai.messages import (
 from pydantic_ai.models import ModelRequestContext
 
 from quorate.core.errors import UsageError
+from quorate.core.structures.type_guards import is_list_or_tuple
 
 FILES: Final = "chat.file/"
 """The prefix of the state keys `{digest}/{part}`."""
@@ -69,7 +70,7 @@ def prompt_of(given: object) -> Prompt:
     """Validate a question, whose items may be in their plain or JSON form. Raises `UsageError`."""
     if isinstance(given, str) and given.strip():
         return given
-    items = cast("list[Any]", given if isinstance(given, list | tuple) else [given])
+    items = given if is_list_or_tuple(given) else [given]
     try:
         prompt = _CONTENT.validate_python(items)
     except ValidationError:
@@ -107,7 +108,7 @@ def described(part: Any) -> Any:
     """Return a part of a message with descriptions in place of its files and URLs."""
     if part.part_kind == "tool-return" and part.files:
         return replace(part, content=shown([part.model_response_str(), *part.files]))
-    if isinstance(part, UserPromptPart) and not isinstance(part.content, str):
+    if has_items(part):
         kinds = BinaryContent | FileUrl | UploadedFile
         content = [shown(one) if isinstance(one, kinds) else one for one in part.content]
         return part if content == list(part.content) else replace(part, content=content)
@@ -116,8 +117,8 @@ def described(part: Any) -> Any:
 
 def chars_of(content: object) -> int:
     """Estimate how much of the context some content takes, in characters."""
-    if isinstance(content, list | tuple):
-        return sum(map(chars_of, cast("Sequence[object]", content)))
+    if is_list_or_tuple(content):
+        return sum(map(chars_of, content))
     if isinstance(content, BinaryContent):
         return _file_chars(content.media_type, len(content.data))
     if file := reference(content):
@@ -154,9 +155,19 @@ def all_parts(messages: Iterable[ModelMessage]) -> Iterator[ModelRequestPart | M
         yield from message.parts
 
 
+def map_parts(change: Callable[[Any], Any], message: ModelMessage) -> ModelMessage:
+    """Return a copy of a message in which each part is replaced by `change(part)`."""
+    return replace(message, parts=[*map(change, message.parts)])
+
+
+def has_items(part: object) -> TypeGuard[UserPromptPart]:
+    """Return whether a part is a prompt with a list of items, such as files, and not a string."""
+    return isinstance(part, UserPromptPart) and not isinstance(part.content, str)
+
+
 def _items(messages: Sequence[ModelMessage]) -> Iterator[UserContent]:
     for part in all_parts(messages):
-        if isinstance(part, UserPromptPart) and not isinstance(part.content, str):
+        if has_items(part):
             yield from part.content
 
 
@@ -164,14 +175,11 @@ def _mapped(
     messages: Sequence[ModelMessage], change: Callable[[UserContent], Sequence[UserContent]]
 ) -> list[ModelMessage]:
     def changed(part: Any) -> Any:
-        if not isinstance(part, UserPromptPart) or isinstance(part.content, str):
+        if not has_items(part):
             return part
         return replace(part, content=[new for item in part.content for new in change(item)])
 
-    return [
-        replace(one, parts=[*map(changed, one.parts)]) if isinstance(one, ModelRequest) else one
-        for one in messages
-    ]
+    return [map_parts(changed, one) if isinstance(one, ModelRequest) else one for one in messages]
 
 
 def references(messages: Sequence[ModelMessage]) -> tuple[File, ...]:

@@ -89,7 +89,7 @@ class Draft(AbstractCapability[Any]):
         return CapabilityOrdering(position="outermost")  # to see results as the model gets them
 
     def _follow(self, ctx: RunContext[Any]) -> None:
-        self._messages = [one for one in ctx.messages if one.run_id == ctx.run_id]
+        self._messages = own_messages(ctx)
         self._request = ctx.run_step
 
     def closed(
@@ -184,6 +184,11 @@ class Draft(AbstractCapability[Any]):
                 )
             messages.append(ModelRequest(returns, run_id=last.run_id))
         return {**self.event_of(messages), "unfinished": True}
+
+
+def own_messages(ctx: RunContext[Any]) -> list[ModelMessage]:
+    """Return the messages of the present answer, without the earlier conversation."""
+    return [one for one in ctx.messages if one.run_id == ctx.run_id]
 
 
 def started_calls(draft: Event) -> list[BaseToolReturnPart[Any, Any]]:

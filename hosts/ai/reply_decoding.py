@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable
 from contextlib import suppress
 from typing import Any, Union, cast
 
 from pydantic_ai import NativeOutput, PromptedOutput, ToolOutput
 
+from quorate.core.structures.type_guards import is_list_or_tuple
 from quorate.core.values import typed
 from quorate.core.values.typed.type_hints import function_hints
 from quorate.hosts.ai.values import Reply, Usage
@@ -29,8 +30,8 @@ def reply_reader(cls: Any) -> typed.Reader:
 
 def _output_type(output: Any) -> Any:
     """Return the annotation for what Pydantic AI takes as `output_type`."""
-    if isinstance(output, list | tuple):
-        members: Any = tuple(map(_output_type, cast("Sequence[Any]", output)))
+    if is_list_or_tuple(output):
+        members: Any = tuple(map(_output_type, output))
         return Union[members] if members else Any  # noqa: UP007  # pyright: ignore
     if isinstance(output, ToolOutput):
         return _output_type(cast("Any", output).output)

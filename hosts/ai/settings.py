@@ -21,6 +21,7 @@ from pydantic_ai.toolsets import AbstractToolset, FunctionToolset
 from quorate.core.calls.retry import Retry, retry_of
 from quorate.core.coordination.guards.limit import Limit
 from quorate.core.errors import UsageError
+from quorate.core.structures.type_guards import is_dict
 from quorate.hosts.ai.delegation import Specialist
 from quorate.hosts.ai.durable_backend import TRIES
 from quorate.hosts.ai.public_errors import log
@@ -57,17 +58,16 @@ NAMES: Final = tuple(one.name for one in fields(Settings))
 
 def settings_of(chat: Agent, changed: Mapping[str, Any] | None = None) -> Settings:
     """Return a chat's options. `changed` is None for a chat that starts. Raises `UsageError`."""
-    names = NAMES
     args = {**chat.args, **(changed or {})}
     for key in changed or ():
-        if key not in names:
+        if key not in NAMES:
             raise UsageError(
-                f"chat {chat.name!r} has no setting {key!r:.60}; it has {', '.join(names)}"
+                f"chat {chat.name!r} has no setting {key!r:.60}; it has {', '.join(NAMES)}"
             )
     for key in chat.args:
-        if key not in names and (near := difflib.get_close_matches(key, names, 1, 0.85)):
+        if key not in NAMES and (near := difflib.get_close_matches(key, NAMES, 1, 0.85)):
             raise UsageError(f"chat {chat.name!r}: args has {key!r}; did you mean {near[0]!r}?")
-    given: dict[str, Any] = {name: args.get(name, getattr(chat, name)) for name in names}
+    given: dict[str, Any] = {name: args.get(name, getattr(chat, name)) for name in NAMES}
 
     def need(name: str, kinds: Any, what: str, fits: Callable[[Any], object] | None = None) -> None:
         value = given[name]
@@ -173,9 +173,9 @@ async def agent_of(
         else:
             functions.append(tool)
     output: Any = settings.output
-    if isinstance(output, dict):
+    if is_dict(output):
         try:
-            output = pydantic_ai.StructuredDict(cast("dict[str, Any]", output))
+            output = pydantic_ai.StructuredDict(output)
         except pydantic_ai.UserError as error:
             raise UsageError(f"chat {chat.name!r}: output cannot be used: {error}") from error
     return pydantic_ai.Agent(

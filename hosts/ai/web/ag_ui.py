@@ -12,6 +12,7 @@ from pydantic_ai.messages import ModelMessage
 from pydantic_ai.ui.ag_ui import AGUIAdapter, AGUIEventStream
 
 from quorate.core.errors import UsageError
+from quorate.core.structures.type_guards import as_dict, as_list, is_list
 from quorate.hosts.ai.values import Approval
 from quorate.hosts.ai.web.protocol import (
     ChatPost,
@@ -60,8 +61,7 @@ class AgUi(Protocol):
         given = AGUIAdapter.build_run_input(text.encode())
         question = [one for one in given.messages if one.role == "user"][-1]
         # A new run ID alone is no request to regenerate: a client also reconnects with one.
-        props = body.get("forwardedProps")
-        props = cast(Json, props) if isinstance(props, dict) else {}
+        props = as_dict(body.get("forwardedProps"))
         shown = as_json(given.messages[: given.messages.index(question) + 1])
         return ChatPost(
             shown[-1],
@@ -78,9 +78,9 @@ class AgUi(Protocol):
     @staticmethod
     def content_fields(message: Json) -> Iterator[ContentField]:
         parts = message.get("content", [])
-        if not isinstance(parts, list):
+        if not is_list(parts):
             yield from text_fields(message, "content")
-        for part in cast("list[Json]", parts) if isinstance(parts, list) else ():
+        for part in as_list(parts):
             details = cast(Json, part["metadata"]) if type(part.get("metadata")) is dict else part
             if part["type"] == "text":
                 yield from text_fields(part, "text")

@@ -24,6 +24,7 @@ from starlette.routing import Route, Router
 from starlette.types import Receive, Scope, Send
 
 from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
+from quorate.core.structures.type_guards import is_int
 from quorate.hosts.ai.chat import Chat
 from quorate.hosts.ai.public_errors import public_text
 from quorate.hosts.ai.question_ids import digest
@@ -76,7 +77,7 @@ class ChatApp:
     ) -> None:
         if sdk_version not in (6, 7):
             raise UsageError(f"sdk_version must be 6 or 7, not {sdk_version!r:.60}")
-        if type(body_bytes_max) is not int or body_bytes_max < 1:
+        if not is_int(body_bytes_max, 1):
             raise UsageError(f"body_bytes_max must be above 0, not {body_bytes_max!r:.60}")
         self._protocol = _protocol_named(protocol)
         self._chat_of = chat_of

@@ -6,7 +6,7 @@ import json
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, ClassVar, Final, Literal, NamedTuple, Self, cast
+from typing import Any, ClassVar, Final, Literal, NamedTuple, Self
 from urllib.parse import quote, unquote
 
 from pydantic_ai.messages import (
@@ -19,6 +19,7 @@ from pydantic_ai.messages import (
 from pydantic_ai.ui import UIEventStream
 
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.structures.type_guards import as_dict
 from quorate.hosts.ai import files
 from quorate.hosts.ai.files import all_parts
 from quorate.hosts.ai.values import Approval
@@ -123,7 +124,7 @@ def newest_question(body: Json) -> tuple[list[Any], int]:
 
 def field_of(value: Any, name: str, kind: type) -> Any:
     """Return a field of a JSON object. Raises `UsageError` unless it has this type."""
-    item = cast(Json, value).get(name) if isinstance(value, dict) else None
+    item = as_dict(value).get(name)
     if not isinstance(item, kind):
         raise UsageError(f"expected a {kind.__name__} in the field {name!r}")
     return item

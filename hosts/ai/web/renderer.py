@@ -15,6 +15,7 @@ from pydantic import TypeAdapter
 from pydantic_ai import messages as native
 from pydantic_core import from_json, to_json
 
+from quorate.core.structures.type_guards import as_dict
 from quorate.hosts.ai.public_errors import public_result
 from quorate.hosts.ai.question_ids import digest
 from quorate.hosts.ai.stored_events import NO_RESULT, Stored
@@ -266,8 +267,7 @@ class Renderer:
         content = public_result(event["content"])
         outcome = event["outcome"] if event["outcome"] in ("success", "denied") else "failed"
         if call.streamed is not None:
-            args = _parsed(call.streamed)
-            args = cast(Stored, args) if isinstance(args, dict) else {}
+            args = as_dict(_parsed(call.streamed))
             await self._call({"call_id": call_id, "tool": call.tool, "args": args}, call)
         if outcome == "denied" and not call.is_decided:
             await self._decision(event | {"ok": False, "reason": str(content)}, call)
