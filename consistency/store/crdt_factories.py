@@ -5,13 +5,15 @@ A subclass must provide `operate` and `read_crdt`.
 
 from __future__ import annotations
 
+from typing import Any
+
 from quorate.consistency.store import crdt_handles
 
 
 class TypedKeys:
     """Creates CRDT handles. A handle has no state, and creating one reads and writes nothing."""
 
-    def g_counter(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.GCounter:
+    def g_counter(self, key: str) -> crdt_handles.GCounter:
         """Access a key as a grow-only counter.
 
         Args:
@@ -20,9 +22,9 @@ class TypedKeys:
         Returns:
             A handle for the counter.
         """
-        return crdt_handles.GCounter(self, key)
+        return crdt_handles.GCounter(self._store(), key)
 
-    def pn_counter(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.PnCounter:
+    def pn_counter(self, key: str) -> crdt_handles.PnCounter:
         """Access a key as a counter that can be incremented and decremented.
 
         Args:
@@ -31,9 +33,9 @@ class TypedKeys:
         Returns:
             A handle for the counter.
         """
-        return crdt_handles.PnCounter(self, key)
+        return crdt_handles.PnCounter(self._store(), key)
 
-    def g_set(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.GSet:
+    def g_set(self, key: str) -> crdt_handles.GSet:
         """Access a key as a grow-only set.
 
         Args:
@@ -42,9 +44,9 @@ class TypedKeys:
         Returns:
             A handle for the set.
         """
-        return crdt_handles.GSet(self, key)
+        return crdt_handles.GSet(self._store(), key)
 
-    def two_phase_set(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.TwoPhaseSet:
+    def two_phase_set(self, key: str) -> crdt_handles.TwoPhaseSet:
         """Access a key as a set in which removal is permanent.
 
         Args:
@@ -53,9 +55,9 @@ class TypedKeys:
         Returns:
             A handle for the set.
         """
-        return crdt_handles.TwoPhaseSet(self, key)
+        return crdt_handles.TwoPhaseSet(self._store(), key)
 
-    def or_set(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.OrSet:
+    def or_set(self, key: str) -> crdt_handles.OrSet:
         """Access a key as an observed-remove set, in which an addition wins over a concurrent
         removal.
 
@@ -65,9 +67,9 @@ class TypedKeys:
         Returns:
             A handle for the set.
         """
-        return crdt_handles.OrSet(self, key)
+        return crdt_handles.OrSet(self._store(), key)
 
-    def lww_register(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.LwwRegister:
+    def lww_register(self, key: str) -> crdt_handles.LwwRegister:
         """Access a key as a last-write-wins register.
 
         Args:
@@ -76,9 +78,9 @@ class TypedKeys:
         Returns:
             A handle for the register.
         """
-        return crdt_handles.LwwRegister(self, key)
+        return crdt_handles.LwwRegister(self._store(), key)
 
-    def mv_register(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.MvRegister:
+    def mv_register(self, key: str) -> crdt_handles.MvRegister:
         """Access a key as a multi-value register, which keeps all concurrent writes.
 
         Args:
@@ -87,9 +89,9 @@ class TypedKeys:
         Returns:
             A handle for the register.
         """
-        return crdt_handles.MvRegister(self, key)
+        return crdt_handles.MvRegister(self._store(), key)
 
-    def flag(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.Flag:
+    def flag(self, key: str) -> crdt_handles.Flag:
         """Access a key as a boolean flag, for which enabling wins over concurrent disabling.
 
         Args:
@@ -98,9 +100,9 @@ class TypedKeys:
         Returns:
             A handle for the flag.
         """
-        return crdt_handles.Flag(self, key)
+        return crdt_handles.Flag(self._store(), key)
 
-    def or_map(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.OrMap:
+    def or_map(self, key: str) -> crdt_handles.OrMap:
         """Access a key as a map whose fields are CRDTs.
 
         Args:
@@ -109,9 +111,9 @@ class TypedKeys:
         Returns:
             A handle for the map.
         """
-        return crdt_handles.OrMap(self, key)
+        return crdt_handles.OrMap(self._store(), key)
 
-    def sequence(self: crdt_handles.CrdtStore, key: str) -> crdt_handles.Sequence:
+    def sequence(self, key: str) -> crdt_handles.Sequence:
         """Access a key as a list that hosts can edit concurrently.
 
         Args:
@@ -120,4 +122,7 @@ class TypedKeys:
         Returns:
             A handle for the sequence.
         """
-        return crdt_handles.Sequence(self, key)
+        return crdt_handles.Sequence(self._store(), key)
+
+    def _store(self) -> Any:
+        return self
