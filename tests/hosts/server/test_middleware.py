@@ -163,7 +163,7 @@ async def test_a_slow_request_keeps_its_timeout_after_the_machine_was_suspended(
     put = host.kv.put
 
     async def slow_put(*args, **options):
-        await asyncio.sleep(0.2)
+        await asyncio.sleep(0.2)  # tidy-ok: the request must outlast a sweep of the deadlines
         return await put(*args, **options)
 
     spy(host.kv, "put", side_effect=slow_put)
