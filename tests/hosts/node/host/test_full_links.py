@@ -8,19 +8,25 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.group import proposer, rpc
-from quorate.core.wire.limits import WireLimits
+from quorate.core.wire.limits import Lane, WireLimits
 from quorate.hosts.node.runtime import wiring
 
 BYTES_PER_S = 1e6
 
 
-async def fill_links(source_role: str) -> tuple[bool, bool]:
-    """Queue 4 s of data on a host's links. Return whether the term and a lease survive that."""
+def with_real_limits():
     cluster = VirtualCluster.local(3)
     network = cluster.world.network
     network.weather.limits = WireLimits()
     for link in network.links.values():
         link.lanes = network.make_lanes(network.limits)
+    return cluster
+
+
+async def fill_links(source_role: str) -> tuple[bool, bool]:
+    """Queue 4 s of data on a host's links. Return whether the term and a lease survive that."""
+    cluster = with_real_limits()
+    network = cluster.world.network
     async with cluster:
         leader = await cluster.leader()
         follower = next(host for host in cluster.hosts.values() if host is not leader)
@@ -71,11 +77,8 @@ async def test_queued_commands_are_sent_once(
 ) -> None:
     if not sees_backlog:
         monkeypatch.setattr(proposer, "TRANSFER_MAX_S", 0)
-    cluster = VirtualCluster.local(3)
+    cluster = with_real_limits()
     network = cluster.world.network
-    network.weather.limits = WireLimits()
-    for link in network.links.values():
-        link.lanes = network.make_lanes(network.limits)
     async with cluster:
         leader = await cluster.leader()
         follower = next(host for host in cluster.hosts.values() if host is not leader)
@@ -87,3 +90,28 @@ async def test_queued_commands_are_sent_once(
         await asyncio.gather(*(follower.kv.put(f"k{n}", bytes(900_000)) for n in range(3)))
         copies_sent = (link.bytes - before) / 2_700_000
         assert (copies_sent < 1.1) is sees_backlog
+
+
+@pytest.mark.parametrize("sees_backlog", [True, False], ids=["waits", "injected-resend"])
+@pytest.mark.runner(run=run)
+async def test_entries_that_a_full_queue_dropped_are_resent_once(sees_backlog):
+    async with with_real_limits() as cluster:
+        leader = await cluster.leader()
+        follower = next(host for host in cluster.hosts.values() if host is not leader)
+        if not sees_backlog:
+            leader.runtime.raft.node.leadership.has_backlog = lambda peer: False
+        link = cluster.world.network.links[leader.id, follower.id]
+        link.fault.bytes_per_s = 4 * BYTES_PER_S
+        follower.runtime.group.requests.handle("sink", lambda peer, args, reply: reply(None))
+        upload = leader.runtime.group.requests.ask_nowait(
+            follower.id, "sink", [bytes(31 << 20)], 60
+        )
+        before = link.bytes
+        for number in range(12):
+            await leader.kv.put(f"k{number}", bytes(900_000))
+        assert link.lanes.refused_messages[Lane.NORMAL]
+        await upload
+        await asyncio.sleep(20)  # tidy-ok: virtual time
+        assert await follower.kv.get("k11", level="local") == bytes(900_000)
+        copies_sent = (link.bytes - before) / (12 * 900_000)
+        assert (copies_sent < 2) is sees_backlog
