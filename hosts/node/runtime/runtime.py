@@ -351,7 +351,6 @@ class Runtime(Hooks):
         if settings.command_version_max is not None:
             self.tasks.spawn(self.group.versions.store_postponement())
         self.driver.node.leadership.rtt_s = self.mesh.rtt
-        self.driver.node.leadership.has_backlog = net.has_backlog
         self.reserve.start(self.driver)
         self.stores.start()
         self.partition.start()

@@ -8,6 +8,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.group import proposer, rpc
+from quorate.core.raft.leader import Leadership
 from quorate.core.wire.limits import Lane, WireLimits
 from quorate.hosts.node.runtime import wiring
 
@@ -92,26 +93,42 @@ async def test_queued_commands_are_sent_once(
         assert (copies_sent < 1.1) is sees_backlog
 
 
-@pytest.mark.parametrize("sees_backlog", [True, False], ids=["waits", "injected-resend"])
-@pytest.mark.runner(run=run)
-async def test_entries_that_a_full_queue_dropped_are_resent_once(sees_backlog):
+async def copies_sent_after_an_overflow(other_callers: int) -> float:
+    """Overflow the queue to a follower, and wait until that has caught up."""
     async with with_real_limits() as cluster:
         leader = await cluster.leader()
         follower = next(host for host in cluster.hosts.values() if host is not leader)
-        if not sees_backlog:
-            leader.runtime.raft.node.leadership.has_backlog = lambda peer: False
         link = cluster.world.network.links[leader.id, follower.id]
         link.fault.bytes_per_s = 4 * BYTES_PER_S
         follower.runtime.group.requests.handle("sink", lambda peer, args, reply: reply(None))
-        upload = leader.runtime.group.requests.ask_nowait(
-            follower.id, "sink", [bytes(31 << 20)], 60
-        )
+        ask = leader.runtime.group.requests.ask_nowait
+        upload = ask(follower.id, "sink", [bytes(31 << 20)], 60)
         before = link.bytes
         for number in range(12):
             await leader.kv.put(f"k{number}", bytes(900_000))
         assert link.lanes.refused_messages[Lane.NORMAL]
-        await upload
-        await asyncio.sleep(20)  # tidy-ok: virtual time
-        assert await follower.kv.get("k11", level="local") == bytes(900_000)
-        copies_sent = (link.bytes - before) / (12 * 900_000)
-        assert (copies_sent < 2) is sees_backlog
+
+        async def keep_busy():
+            await upload
+            while await follower.kv.get("k11", level="local") is None:
+                await ask(follower.id, "sink", [bytes(300_000 if other_callers else 0)], 60)
+
+        async with asyncio.timeout(40):
+            await asyncio.gather(*(keep_busy() for _ in range(other_callers or 1)))
+        return (link.bytes - before) / (12 * 900_000)
+
+
+def test_entries_that_a_full_queue_dropped_are_resent_once() -> None:
+    assert run(copies_sent_after_an_overflow(0)) < 2
+
+
+def test_dropped_entries_are_resent_while_other_traffic_fills_the_link() -> None:
+    assert run(copies_sent_after_an_overflow(3)) > 1
+
+
+def test_a_rewind_for_each_rejection_floods_the_link(monkeypatch: pytest.MonkeyPatch) -> None:
+    def rewind(self, progress, message):
+        progress.on_rejected(message["rejected"], message["hint"])
+
+    monkeypatch.setattr(Leadership, "_on_rejected", rewind)
+    assert run(copies_sent_after_an_overflow(0)) > 3
