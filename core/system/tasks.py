@@ -165,7 +165,7 @@ def resolve(future: asyncio.Future[Any] | None, value: object = None) -> None:
         future.set_result(value)
 
 
-def settle(future: asyncio.Future[None], error: BaseException | None) -> None:
+def settle(future: asyncio.Future[Any], error: BaseException | None) -> None:
     """End a future with an error, or else with None, unless it is done."""
     if error is None:
         resolve(future)

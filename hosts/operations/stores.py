@@ -195,15 +195,19 @@ async def list_stores(call: Call, request: Empty) -> Stores:
         return Stores([], open=False)
     replica = stores.replica
     names = sorted({*stores.request_handler.plane.catalog.agreed, *replica.stores()})
-    no_ring = {"epoch": 0, "hosts": list[str](), "before": None}
-    ring: Any = no_ring if replica.ring is None else replica.ring.to_plain()
+    ring = replica.ring
     log: Any = replica.log.statistics()
     peers: Any = call.host.runtime.replication.lag()
     return Stores(
         [_summary(call.host, name) for name in names],
         open=True,
         actor=replica.identity.actor,
-        ring=Ring(ring["epoch"], ring["hosts"], ring["before"], stores.rebalancer.statistics()),
+        ring=Ring(
+            epoch=0 if ring is None else ring.epoch,
+            hosts=[] if ring is None else list(ring.hosts),
+            moving_from=None if ring is None or ring.before is None else list(ring.before),
+            moves=stores.rebalancer.statistics(),
+        ),
         log={name: log[name] for name in ("retained_records", "retained_bytes")},
         peers=peers,
         problems=list(stores.problems),

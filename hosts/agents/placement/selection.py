@@ -232,12 +232,12 @@ def _first(name: int, fitting: list[PoolHost], counts: Counts) -> PoolHost:
     return max(below_bound, key=partial(rank, name), default=fitting[0])
 
 
-def rank(name: int, host: PoolHost) -> float:
+def rank(name_point: int, host: PoolHost) -> float:
     """Return a host's score for the `point` of a name. Scores are negative; the highest wins.
 
     The mixing function is the finaliser of SplitMix64 (Steele, Lea and Flood, 2014).
     """
-    mixed = name ^ host.seed
+    mixed = name_point ^ host.seed
     mixed = ((mixed ^ mixed >> 30) * 0xBF58476D1CE4E5B9) & _MASK
     mixed = ((mixed ^ mixed >> 27) * 0x94D049BB133111EB) & _MASK
     return log(((mixed ^ mixed >> 31) >> 11) * _UNIT + 2.0**-54) * host.inverse

@@ -51,7 +51,7 @@ KEYS_MAX: Final = 1_000_000
 class _PendingRequest:
     scope: str
     until: float
-    done: asyncio.Future[Any]
+    done: asyncio.Future[list[Any]]
     after: str = ""
     rows: list[Any] = field(default_factory=list)
 

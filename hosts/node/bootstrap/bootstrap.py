@@ -89,7 +89,7 @@ def decide(
     held = [host for host, about in answers.items() if about is not None and not _is_empty(about)]
     if held:
         return Verdict(
-            f"{_have(held)} a log of this cluster, and this data folder is empty: "
+            f"{_hosts_have(held)} a log of this cluster, and this data folder is empty: "
             "this host is re-added once a majority of the voters is available without it. If "
             "they are permanently lost, run `quorate recover` on a surviving folder. If this "
             "host is not a member, add it with `quorate member add`"
@@ -98,29 +98,29 @@ def decide(
     empty = {host: str(about["folder"]) for host, about in answers.items() if about is not None}
     if strangers := [host for host in missing if refusals.get(host) == Code.UNKNOWN]:
         return Verdict(
-            f"{_have(strangers)} answered that this host is not a member. To "
+            f"{_hosts_have(strangers)} answered that this host is not a member. To "
             "join a running cluster, start this host with `--join ADDRESS`, the peer address of "
             "a member. For a new cluster, give all hosts the same `peers`"
         )
     if (refusing := [host for host in missing if refusals.get(host)]) and not ahead:
         return Verdict(
-            f"{_have(refusing)} refused this host, and may hold this cluster's "
+            f"{_hosts_have(refusing)} refused this host, and may hold this cluster's "
             "data: check the addresses, `cluster`, and the certificates or the secret"
         )
     if missing and not ahead:
         return Verdict(
-            f"{_have(missing)} not answered, and may hold this cluster's data: a "
+            f"{_hosts_have(missing)} not answered, and may hold this cluster's data: a "
             "new group is bootstrapped only when all hosts in `peers` have answered and are "
             "empty. Start them, or bootstrap without them (found=True, --found) if you know that "
             "they have no data"
         )
     if len(missing) > len(answers) // 2:
         return Verdict(
-            f"{_have(missing)} not answered: without a majority of `peers` "
+            f"{_hosts_have(missing)} not answered: without a majority of `peers` "
             "nothing could be written. Start one of them, or list only the hosts that exist"
         )
     if missing and waited_s < AHEAD_AFTER_S:
-        return Verdict(f"{_have(missing)} not answered; bootstrapping without them soon")
+        return Verdict(f"{_hosts_have(missing)} not answered; bootstrapping without them soon")
     may = [host for host in empty if not missing or (answers[host] or {}).get("found")]
     founder = min((me, *may))
     if founder != me:
@@ -132,7 +132,7 @@ def _is_empty(about: PeerMetadata) -> bool:
     return bool(about.get("empty")) and isinstance(about.get("folder"), str)
 
 
-def _have(hosts: list[str]) -> str:
+def _hosts_have(hosts: list[str]) -> str:
     """Return the subject and verb of a sentence, such as "a has" or "a and b have"."""
     return f"{listed(sorted(hosts))} {'has' if len(hosts) == 1 else 'have'}"
 

@@ -169,7 +169,6 @@ def test_nearly_the_same_figures_make_the_same_choice() -> None:
 
 
 def test_the_first_choice_is_the_highest_rank() -> None:
-    """The ranking is written out in the choice, for speed; it is the same."""
     pool = HostPool([host("a"), host("b", load=Load(0.7)), *hosts(5)])
     for name in names(300):
         best = max(pool.hosts, key=lambda one: rank(point(name), one))
