@@ -65,7 +65,8 @@ async def test_a_slow_disk_is_slow(host: Host, /, tmp_path: Path) -> None:
 async def test_the_wall_clock_jumps_and_the_other_one_does_not(
     host: Host, /, tmp_path: Path
 ) -> None:
-    before, clock = time.monotonic(), host.runtime.clock
+    clock = host.runtime.clock
+    before = clock.monotonic()
     await host_faults.inject_fault(host, {"which": "clock-jump", "by_s": -3600.0})
     assert clock.wall() < time.time() - 3500 and clock.monotonic() - before < 100
     assert (await host_faults.inject_fault(host, {"which": "counters"}))["ahead_s"] == -3600.0
