@@ -38,7 +38,6 @@ TASK_LIMIT_PERCENT = 10.0
 """The margin for counts from real processes. It is less than one more call or entry."""
 TIME_LIMIT_PERCENT = 50.0
 """The margin for processor time, which other work on the machine raises."""
-TIME_UNIT_STEPS = 1000
 INJECTED_PERCENT = 20.0
 STEPS_PER_SPIN = 3
 INJECTED_ON = "steps of the interpreter, 64 at once"
@@ -148,7 +147,7 @@ def spin(steps: float) -> Callable[[], object]:
 def count_all(extra: Callable[[], object] | None = None) -> dict[str, float]:
     """Return every count. `extra` runs with each strong write, to inject a slowdown."""
     counts = count(extra) | count_operations() | asyncio.run(celery_counts.count_task())
-    return counts | asyncio.run(client_times.time_calls(spin(TIME_UNIT_STEPS)))
+    return counts | asyncio.run(client_times.time_calls())
 
 
 def main(arguments: list[str] | None = None) -> int:
