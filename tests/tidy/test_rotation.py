@@ -1,4 +1,4 @@
-"""Five CI runs include every test, and each run has a case of every repeated function."""
+"""Eight CI runs include every test, and each run has a case of every repeated function."""
 
 import ast
 import re
