@@ -117,11 +117,11 @@ def _warning(group: Group, id_: str, run: rows.RunRow) -> str | None:
     if not run.is_over and group.machine.agent(run.agent) is None:
         return f"agent {run.agent!r} does not exist"
     warnings = rows.steps_under(group.machine, id_, rows.WARNING)
-    texts = [codec.decode_value(row.value) for _, row in islice(warnings, WARNINGS_MAX)]
+    messages = [codec.decode_value(row.value) for _, row in islice(warnings, WARNINGS_MAX)]
     if run.may_be_orphaned:  # no agent was left to report its attempts: see `doubtful_steps.py`
         prefix = rows.step_key(id_, rows.ATTEMPT)
         for record in islice(group.machine.kv_rows(prefix, rows.STEPS), WARNINGS_MAX):
             text = f"step {record.key.removeprefix(prefix)!r} "
-            if rows.read_step(record.value) and not any(one.startswith(text) for one in texts):
-                texts.append(f"{text}was interrupted, so it is not undone: check for its effect")
-    return "; ".join(texts) or None
+            if rows.read_step(record.value) and not any(one.startswith(text) for one in messages):
+                messages.append(f"{text}was interrupted, so it is not undone: check for its effect")
+    return "; ".join(messages) or None

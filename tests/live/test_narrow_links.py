@@ -1,7 +1,7 @@
 """Overload of a client on a narrow link.
 
-Toxiproxy limits the rate by the machine's clock. Beside other tests, the link would seem to change
-its speed whenever the clock of this process stops (`fair_time.py`), so these tests run alone.
+Toxiproxy limits the rate by the machine's clock, but the clock of this process stops while it waits
+for a processor (`fair_time.py`). Beside other tests the link would seem faster, so these run alone.
 """
 
 import asyncio
@@ -14,13 +14,10 @@ from quorate.chaos.live.toxiproxy.api import Toxic
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from tests.chaos.live.toxiproxy.support import create_proxy
 from tests.combined.overload.load import counted, offer
+from tests.live.test_overload import one_host
 from tests.scenarios import run_real
 
 pytestmark = [pytest.mark.timed, pytest.mark.runner(run=run_real)]
-
-
-def one_host():
-    return quorate.Cluster.local(1, admin="127.0.0.1:0")
 
 
 async def test_a_client_on_a_narrow_link_refuses_the_excess_and_keeps_its_lease():

@@ -44,7 +44,7 @@ class Move(Protocol):
 
 
 @dataclass(slots=True)
-class _Progress:
+class _DrainProgress:
     """The state of one drain."""
 
     until: float
@@ -89,7 +89,7 @@ class Drain(TaskOwner):
 
     async def _move_needed(self, name: str) -> None:
         try:
-            await self._move_one(name, _Progress(self._now() + MOVE_TIMEOUT_S), MOVE_TIMEOUT_S)
+            await self._move_one(name, _DrainProgress(self._now() + MOVE_TIMEOUT_S), MOVE_TIMEOUT_S)
         finally:
             self._needed.remove(name)
 
@@ -104,7 +104,7 @@ class Drain(TaskOwner):
             dormant_s = 0 if self.leaves_dormant else DORMANT_S
         self.stranded.clear()
         await self.parts.lease.tell(max(0.1, until - self._now()))
-        progress = _Progress(until)
+        progress = _DrainProgress(until)
         try:
             await self._move_all(progress, self._now() + dormant_s)
             await asyncio.gather(*progress.busy.values())
@@ -113,7 +113,7 @@ class Drain(TaskOwner):
             for task in progress.busy.values():
                 task.cancel()
 
-    async def _move_all(self, progress: _Progress, dormant_until: float) -> None:
+    async def _move_all(self, progress: _DrainProgress, dormant_until: float) -> None:
         machine = self._group.machine
         lease = self.parts.lease
         busy = progress.busy
@@ -154,7 +154,7 @@ class Drain(TaskOwner):
         record = self._group.machine.agent(name)
         return record if record is not None and self.parts.lease.covers(record) else None
 
-    def _move_if_busy(self, name: str, progress: _Progress) -> bool:
+    def _move_if_busy(self, name: str, progress: _DrainProgress) -> bool:
         """Start the move of an agent that may need the whole time, and return whether it does."""
         activation = self.parts.activations.live.get(name)
         if activation is not None and (name in self.running_steps or activation.long_turns()):
@@ -162,12 +162,12 @@ class Drain(TaskOwner):
             progress.busy[name] = start_task(self.context.loop, work)
         return name in progress.busy
 
-    async def _move_some(self, names: Iterator[str], progress: _Progress) -> None:
+    async def _move_some(self, names: Iterator[str], progress: _DrainProgress) -> None:
         """Move agents from a shared iterator."""
         for name in names:
             await self._move_one(name, progress, MOVE_TIMEOUT_S)
 
-    async def _move_one(self, name: str, progress: _Progress, longest_s: float) -> None:
+    async def _move_one(self, name: str, progress: _DrainProgress, longest_s: float) -> None:
         """Move an agent if it is still here, and record the outcome."""
         left_s = progress.until - self._now()
         record = self._local_record(name)

@@ -45,7 +45,7 @@ SYNC_AGAIN_S: Final = 1.0
 _MARK: Final = "/" + TURN
 
 
-class Recovery(TaskOwner):
+class StateRecovery(TaskOwner):
     """Recovers the states of one host's agents."""
 
     def __init__(self, shared: SharedState, context: AgentContext) -> None:

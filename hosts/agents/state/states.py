@@ -16,7 +16,7 @@ from quorate.hosts.agents.state.failover_report import RecoveryReport
 from quorate.hosts.agents.state.host_resources import SharedState
 from quorate.hosts.agents.state.keys import STORE, Keys, Usage, scope_of
 from quorate.hosts.agents.state.progress import Progress
-from quorate.hosts.agents.state.recovery import Recovery
+from quorate.hosts.agents.state.recovery import StateRecovery
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ class AgentStates:
         self._bindings = bindings
         self.shared = SharedState(context)
         self.pause = BackupBarrier(context)
-        self.recovery = Recovery(self.shared, context)
+        self.recovery = StateRecovery(self.shared, context)
         self.cleanup = Cleanup(self.shared, context)
         self.sweeping = StateSweeper(self.shared, context, self.cleanup.add, is_unfinished)
         self._left: OrderedDict[str, int] = OrderedDict()

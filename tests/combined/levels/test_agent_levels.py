@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.state.recovery import Recovery
+from quorate.hosts.agents.state.recovery import StateRecovery
 from tests.combined.levels.test_adoption import HIDDEN
 from tests.consistency.store.sides import pass_time, rejoin
 from tests.scenarios import FAST, run_scenario
@@ -167,6 +167,6 @@ def test_a_strong_read_on_a_non_owner_sees_late_writes(partition, has_weak_state
 
 
 def test_an_owner_that_does_not_report_late_writes_is_caught(monkeypatch):
-    monkeypatch.setattr(Recovery, "_tell_reader", lambda *args: None)
+    monkeypatch.setattr(StateRecovery, "_tell_reader", lambda *args: None)
     with pytest.raises(AssertionError, match="the merge is not read"):
         run_scenario(late_write_reaches_a_non_owner("pause_minority", False))

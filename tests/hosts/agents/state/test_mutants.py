@@ -11,7 +11,7 @@ from quorate.hosts.agents.state import apply, quota
 from quorate.hosts.agents.state.commit import Committer
 from quorate.hosts.agents.state.markers import NO_TURN
 from quorate.hosts.agents.state.quota import StateUsage
-from quorate.hosts.agents.state.recovery import Recovery
+from quorate.hosts.agents.state.recovery import StateRecovery
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
 from tests.hosts.agents.state.commit_support import (
     Doubt,
@@ -70,7 +70,7 @@ def test_the_barrier_is_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
     async def nobody(self: Any, scope: str, until: float) -> tuple[str, ...]:
         return ()
 
-    monkeypatch.setattr(Recovery, "gather", nobody)
+    monkeypatch.setattr(StateRecovery, "gather", nobody)
     fails(reached_one_other(), run_scenario)
 
 

@@ -13,7 +13,7 @@ from quorate.consistency.replica import redo_log
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.buffer import Draft
 from quorate.hosts.agents.state.progress import Progress
-from quorate.hosts.agents.state.recovery import Recovery
+from quorate.hosts.agents.state.recovery import StateRecovery
 from quorate.hosts.agents.state.recovery_rpc import RecoveryRpc
 from tests.async_tests import run_test
 from tests.hosts.runs.hosts import one_on_b, pause
@@ -217,7 +217,7 @@ def test_an_injected_bug_is_found(monkeypatch, bug, test, arguments):
 
 
 async def test_a_recovery_that_ignores_a_gap_is_found(monkeypatch):
-    monkeypatch.setattr(Recovery, "_refuse_gap", lambda *_: None)
+    monkeypatch.setattr(StateRecovery, "_refuse_gap", lambda *_: None)
     with pytest.raises(AssertionError):
         await test_a_host_that_lacks_strong_updates_waits_for_a_majority(monkeypatch)
 

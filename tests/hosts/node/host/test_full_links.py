@@ -93,8 +93,8 @@ async def test_queued_commands_are_sent_once(
         assert (copies_sent < 1.1) is sees_backlog
 
 
-async def copies_sent_after_an_overflow(other_callers: int) -> float:
-    """Overflow the queue to a follower, and wait until that has caught up."""
+async def catch_up_after_an_overflow(other_callers: int) -> tuple[float, float]:
+    """Overflow the queue to a follower. Return the copies sent and the seconds to catch up."""
     async with with_real_limits() as cluster:
         leader = await cluster.leader()
         follower = next(host for host in cluster.hosts.values() if host is not leader)
@@ -103,7 +103,8 @@ async def copies_sent_after_an_overflow(other_callers: int) -> float:
         follower.runtime.group.requests.handle("sink", lambda peer, args, reply: reply(None))
         ask = leader.runtime.group.requests.ask_nowait
         upload = ask(follower.id, "sink", [bytes(31 << 20)], 60)
-        before = link.bytes
+        before, now = link.bytes, asyncio.get_running_loop().time
+        began = now()
         for number in range(12):
             await leader.kv.put(f"k{number}", bytes(900_000))
         assert link.lanes.refused_messages[Lane.NORMAL]
@@ -115,15 +116,16 @@ async def copies_sent_after_an_overflow(other_callers: int) -> float:
 
         async with asyncio.timeout(40):
             await asyncio.gather(*(keep_busy() for _ in range(other_callers or 1)))
-        return (link.bytes - before) / (12 * 900_000)
+        return (link.bytes - before) / (12 * 900_000), now() - began
 
 
 def test_entries_that_a_full_queue_dropped_are_resent_once() -> None:
-    assert run(copies_sent_after_an_overflow(0)) < 2
+    assert run(catch_up_after_an_overflow(0))[0] < 2
 
 
 def test_dropped_entries_are_resent_while_other_traffic_fills_the_link() -> None:
-    assert run(copies_sent_after_an_overflow(3)) > 1
+    # The upload and one copy of the entries alone take 11 s on this link.
+    assert run(catch_up_after_an_overflow(3))[1] < 25
 
 
 def test_a_rewind_for_each_rejection_floods_the_link(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -131,4 +133,4 @@ def test_a_rewind_for_each_rejection_floods_the_link(monkeypatch: pytest.MonkeyP
         progress.on_rejected(message["rejected"], message["hint"])
 
     monkeypatch.setattr(Leadership, "_on_rejected", rewind)
-    assert run(copies_sent_after_an_overflow(0)) > 3
+    assert run(catch_up_after_an_overflow(0))[0] > 3
