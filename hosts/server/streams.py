@@ -24,7 +24,7 @@ from quorate.hosts.operations.problems import problem
 from quorate.hosts.operations.runs import FollowPieces, FollowRun, described, find
 from quorate.hosts.operations.snapshots import BackupRequest
 from quorate.hosts.operations.topics import WatchTopic, shown
-from quorate.hosts.server.listener import visit_of
+from quorate.hosts.server.listener import HttpConnection, visit_of
 from quorate.hosts.server.middleware import CLIENT_CONNECTIONS, for_caller
 from quorate.hosts.server.parsing import is_number, wants_events
 from quorate.hosts.server.request import Request
@@ -43,6 +43,7 @@ if TYPE_CHECKING:
 # event.
 
 KEEPALIVE_S = 15.0
+GATHER_BYTES = 16 << 10
 STREAMS_MAX = 256
 OF_A_CLIENT = "from a client"
 """The name of tasks in `OPEN` that use a connection but do not count towards `STREAMS_MAX`."""
@@ -85,7 +86,7 @@ async def send_events(
                 await response.write(head.encode())
                 write = partial(request.app[RESPONSES].write, visit, response)
                 try:
-                    await _send(write, events, gone)
+                    await _send(write, events, gone, visit)
                 except QuorateError as error:
                     await write(encode_event("problem", problem(for_caller(request, error))))
         finally:
@@ -98,8 +99,12 @@ async def _send(
     write: Callable[[bytes], Awaitable[None]],
     events: AsyncGenerator[bytes],
     gone: asyncio.Future[Any],
+    connection: HttpConnection,
 ) -> None:
-    waiting = asyncio.ensure_future(anext(events))
+    def next_event() -> asyncio.Task[bytes]:
+        return asyncio.Task(anext(events), loop=gone.get_loop(), eager_start=True)
+
+    waiting = next_event()
     try:
         while True:
             done, _ = await asyncio.wait(
@@ -110,9 +115,16 @@ async def _send(
             if not done:
                 await write(b": still here\n\n")
                 continue
-            await write(waiting.result())
-            del done  # An idle stream must not keep its last event.
-            waiting = asyncio.ensure_future(anext(events))
+            # Events that are ready share a write. Nothing is read ahead for a slow reader.
+            taken, data = waiting, bytearray(waiting.result())
+            while len(data) < GATHER_BYTES and not connection.sending:
+                if not (waiting := next_event()).done() or waiting.exception():
+                    break
+                taken = waiting
+                data += waiting.result()
+            await write(data.take_bytes())
+            waiting = next_event() if waiting is taken else waiting
+            del done, taken  # An idle stream must not keep its last event.
     except StopAsyncIteration:
         return
     finally:
