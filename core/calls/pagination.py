@@ -200,14 +200,17 @@ class Pages[T](Coroutine[Any, Any, Page[T]]):
         self._first.close()
 
     async def __aiter__(self) -> AsyncIterator[T]:
-        self._limit = size = PAGE_ROWS if self._limit is None else self._limit
-        page = await self._first
-        while True:
+        page = None
+        while (page := await self._page_after(page)) is not None:
             for row in page:
                 yield row
-            if page.after is None:
-                return
-            page = await self._read(page.after, size)
+
+    async def _page_after(self, page: Page[T] | None) -> Page[T] | None:
+        """Return the first page for None, and None after the last."""
+        if page is None:
+            self._limit = PAGE_ROWS if self._limit is None else self._limit
+            return await self._first
+        return None if page.after is None else await self._read(page.after, self._limit or 0)
 
     def _refuse(self, *_: object) -> NoReturn:
         self.close()

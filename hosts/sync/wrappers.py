@@ -17,7 +17,7 @@ from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, 
 from functools import cache, partial, wraps
 from typing import Any, Self, cast
 
-from quorate.core.calls.pagination import Page
+from quorate.core.calls.pagination import Page, Pages
 from quorate.core.calls.public_api import internal_names
 from quorate.core.coordination.guards.limit import Budget
 from quorate.core.coordination.mirror import Followed, reader
@@ -60,7 +60,10 @@ class Handle:
         if name.startswith("_"):
             raise AttributeError(name)
         bridge, facade = self._here()
-        found = bridge.read_on_loop(lambda: getattr(facade, name))
+        # A proxy keeps its methods and its `tell`, which therefore need no wait for the loop.
+        found: Any = getattr(facade, "__dict__", {}).get(name)
+        if not (inspect.isfunction(found) or is_facade(found.__class__)):
+            found = bridge.read_on_loop(lambda: getattr(facade, name))
         if inspect.isroutine(found) or isinstance(found, partial):
             return partial(self._call, name)
         return shown(bridge, found, lambda: Handle.__getattr__(self, name))
@@ -184,6 +187,17 @@ class _Iterated(Handle):
         return shown(bridge, bridge.read_on_loop(lambda: aiter(facade)))
 
 
+class _Listed(_Awaited):
+    def __iter__(self) -> Iterator[Any]:
+        """Wait for the loop once for each page, not for each row."""
+        page = None
+        while True:
+            bridge, listing = self._here()
+            if (page := bridge.run(partial(listing._page_after, page))) is None:
+                return
+            yield from shown(bridge, page)
+
+
 class _Stepped(Handle):
     def __iter__(self) -> Self:
         return self
@@ -294,7 +308,7 @@ def methods_of(cls: type) -> dict[str, Callable[..., Any]]:
 
 @cache
 def _class_for(cls: type) -> type[Handle]:
-    if special := {Followed: _Copy, Budget: _Taken}.get(cls):
+    if special := {Followed: _Copy, Budget: _Taken, Pages: _Listed}.get(cls):
         return special
     protocols = {
         "__anext__": _Stepped,

@@ -13,6 +13,7 @@ import quorate
 import quorate.sync
 from quorate.core.machine import commands
 from quorate.core.wire.port_allocator import free_addresses
+from quorate.hosts.sync.bridge import Bridge
 from tests.hosts.client.cluster_support import Item, Shop, SoldOut, signs
 from tests.hosts.sync import stub
 from tests.live.examples_support import wait_for
@@ -298,3 +299,36 @@ def test_a_naive_datetime_comes_back_naive(either, host):
     for store in (cluster.kv, cluster.store("naive")):
         store.put("noon", noon)
         assert store.get("noon") == noon
+
+
+@pytest.fixture
+def waits(monkeypatch):
+    """The calls of this thread that have waited for the loop."""
+    calls, run, thread = [], Bridge.run, threading.current_thread()
+
+    def counted(self, begin, **options):
+        calls.extend([begin] * (threading.current_thread() is thread))
+        return run(self, begin, **options)
+
+    monkeypatch.setattr(Bridge, "run", counted)
+    return calls
+
+
+def test_a_listing_waits_for_the_loop_once_for_each_page(either, waits):
+    cluster, name = either
+    kv, keys = cluster.kv.namespace(f"pages-{name}"), [f"{number:02}" for number in range(50)]
+    kv.txn(quorate.Then(*(quorate.put(key, 1) for key in keys)))
+    listing = kv.range(limit=20)
+    waits.clear()
+    assert [row.key for row in listing] == keys
+    assert len(waits) == 4  # three pages, and the end
+
+
+def test_a_repeated_call_of_an_agent_waits_for_the_loop_once(either, waits):
+    cluster, name = either
+    shop = cluster.agents.get(Shop, f"waits-{name}")
+    for _ in range(2):
+        waits.clear()
+        shop.note("asked")
+        shop.tell.note("told")
+    assert len(waits) == 2
