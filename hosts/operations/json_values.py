@@ -25,6 +25,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal, InvalidOperation
+from functools import cache
 from itertools import chain
 from typing import Any, cast
 from uuid import UUID  # tidy-ok: the type only, no id is made here
@@ -119,7 +120,10 @@ def encoded(value: Any) -> bytes:
 def from_json(value: Any) -> Any:
     """Convert parsed JSON to a stored value. Raises `UsageError` for an invalid `$` object."""
     try:
-        return value if _has_no_tags(value) else _stored(value)
+        with suppress(UnicodeEncodeError):  # a lone surrogate, which the codec reports
+            if b'"$' not in msgspec.json.encode(value):
+                return value
+        return _stored(value)
     except RecursionError as error:
         raise LimitExceeded("the JSON is nested too deep") from error
 
@@ -174,15 +178,21 @@ def parse_field(name: str, text: str) -> Any:
 def parse(text: bytes | str) -> Any:
     """Parse JSON. Raises `UsageError` if it is invalid, repeats a key or is nested too deeply."""
     try:
-        return json.loads(
-            text, object_pairs_hook=_unique, parse_constant=_no_constant, parse_float=_finite
-        )
+        return json.loads(text, cls=cast(Any, _decoder))
     except UsageError:
         raise
     except RecursionError as error:
         raise LimitExceeded("the JSON is nested too deep") from error
     except ValueError as error:
         raise UsageError(f"not JSON: {error}") from error
+
+
+@cache
+def _decoder() -> json.JSONDecoder:
+    """Creating a decoder takes longer than parsing a small value."""
+    return json.JSONDecoder(
+        object_pairs_hook=_unique, parse_constant=_no_constant, parse_float=_finite
+    )
 
 
 def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
