@@ -87,3 +87,27 @@ async def test_a_timeout_of_zero_is_enough_for_a_local_read():
         await client.kv.put("k", 1)
         for caller in (host, client):
             assert await caller.kv.get("k", level="local", timeout=0) == 1
+
+
+@pytest.mark.parametrize(("method", "parts"), [("get", [32, 32]), ("put", [64])])
+@scenario
+async def test_a_burst_of_reads_continues_in_parts_and_one_of_writes_whole(
+    method, parts, monkeypatch
+):
+    sizes, read = [], frames.read_requests
+
+    def read_requests(data, protocol):
+        requests = read(data, protocol)
+        sizes.append(sum(request.name != "pulse" for request in requests))
+        return requests
+
+    async with connected() as (_, client):
+        await client.kv.put("key", 1)
+        monkeypatch.setattr(frames, "read_requests", read_requests)
+
+        async def call_twice():
+            for _ in range(2):
+                await (client.kv.get("key") if method == "get" else client.kv.put("key", 1))
+
+        await asyncio.gather(*(call_twice() for _ in range(64)))
+    assert [size for size in sizes if size] == [64, *parts]
