@@ -78,12 +78,14 @@ def instance(kind: Any, reason: str) -> Read:
 
 def native(annotation: Any) -> Read:
     """Leave the whole annotation to msgspec."""
+    # msgspec compiles a bare annotation for every value, but the field of a struct only once.
+    box: Any = msgspec.defstruct("Box", [("value", annotation)], array_like=True)
 
     def read(value: Any, memo: Memo) -> Any:
         try:
-            return msgspec.convert(value, annotation, builtin_types=KEPT, dec_hook=read_pydantic)
+            return msgspec.convert((value,), box, builtin_types=KEPT, dec_hook=read_pydantic).value
         except Exception as error:  # a Struct's `__post_init__` is the program's own code
-            reason, _, path = str(error).partition(" - at `$")
+            reason, _, path = str(error).replace("`$[0]", "`$", 1).partition(" - at `$")
             raise Mismatch(reason, path.removesuffix("`")) from error
 
     return read
