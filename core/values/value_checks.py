@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Collection
 from dataclasses import fields, is_dataclass
-from datetime import date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
+from gc import get_referents
 from itertools import islice
 from typing import Any, Final, cast
 from uuid import UUID  # tidy-ok: the type only, no id is made here
@@ -46,6 +47,7 @@ SCALARS: Final = frozenset((str, bytes, bool, float, type(None)))
 FIXED_SIZE: Final = SCALARS - {str, bytes}
 _SHORT_CHARS: Final = 24
 """The limit on items already bounds the size of such strings, so `fits` does not add them up."""
+_LONG_COLUMN_ITEMS: Final = 32
 _LEVELS: Final[dict[type, int]] = {
     **dict.fromkeys((*SCALARS, bytearray), 0),
     **dict.fromkeys((date, UUID, datetime), 1),
@@ -133,17 +135,39 @@ class SizeBudget:
         return True
 
 
-def fits(value: object, depth_max: int, budget: SizeBudget | None = None) -> bool:
+def fits(
+    value: object, depth_max: int, budget: SizeBudget | None = None, *, any_zone: bool = False
+) -> bool:
     """Return True if the value is certainly valid and plain. Otherwise, call `check_value`.
 
-    A `budget` is charged for a value that fits, and may raise `LimitExceeded`.
+    A `budget` is charged for a value that fits, and may raise `LimitExceeded`. A datetime that is
+    naive or has a named zone fits only with `any_zone`, because cbor2 cannot encode it unaided.
     """
-    level: list[Any] = [value]
+    columns: list[tuple[list[Any], int]] = [([value], depth_max)]
     items = size_bytes = 0
-    room = depth_max
-    while room >= 0:
+    for column, room in columns:  # it grows by the parts of each column
+        if room < 0:
+            return False
+        # Most large values are tables, whose columns need no Python code for each item.
+        if len(column) >= _LONG_COLUMN_ITEMS:
+            kinds: set[type] = {*map(type, column)}
+            if kinds <= FIXED_SIZE or (
+                kinds == {int} and max(map(int.bit_length, column)) <= _PLAIN_INT_BITS
+            ):
+                continue
+            if kinds == {str}:
+                size_bytes += sum(map(len, column))
+                continue
+            if kinds <= {list, tuple} or kinds == {dict}:
+                if items + (count := sum(map(len, column))) > VALUE_ITEMS_MAX:
+                    return False
+                parts = get_referents(*column)  # without the keys, if they are all plain strings
+                if len(parts) == count and (dict not in kinds or _have_short_keys(column)):
+                    items, width = items + count, -(-count // len(column))
+                    columns += [(parts[at::width], room - 1) for at in range(width)]
+                    continue
         below: list[object] = []
-        for item in level:
+        for item in column:
             kind: Any = type(item)  # pyright: ignore[reportUnknownVariableType]
             if kind is str:
                 if len(item) > _SHORT_CHARS:
@@ -167,17 +191,21 @@ def fits(value: object, depth_max: int, budget: SizeBudget | None = None) -> boo
                         size_bytes += len(key)
             elif kind is bytes:
                 size_bytes += len(item)
+            elif kind is datetime and room and (item.tzinfo is UTC or any_zone):
+                if item.tzinfo is not UTC and (item.utcoffset() or _MINUTE).microseconds:
+                    return False
             else:
                 size_bytes += _own_bytes(item)
                 if size_bytes > ENCODED_BYTES_MAX or not _fits_in_levels(item, room):
                     return False
-        if not below:
-            return size_bytes <= ENCODED_BYTES_MAX and (
-                budget is None or budget.spend(items, size_bytes)
-            )
-        level = below
-        room -= 1
-    return False
+        if below:
+            columns.append((below, room - 1))
+    return size_bytes <= ENCODED_BYTES_MAX and (budget is None or budget.spend(items, size_bytes))
+
+
+def _have_short_keys(dicts: list[Any]) -> bool:
+    keys = set[Any]().union(*dicts)
+    return {*map(type, keys)} == {str} and max(map(len, keys)) <= _SHORT_CHARS
 
 
 def _fits_in_levels(item: Any, room: int) -> bool:
@@ -204,7 +232,7 @@ def check_size(value: object, depth_max: int = VALUE_DEPTH_MAX) -> None:
 
     The depth is exact only in `check_value`, because a root model adds no level once converted.
     """
-    if fits(value, depth_max):
+    if fits(value, depth_max, any_zone=True):
         return
     budget = SizeBudget()
     level: list[Any] = [value]

@@ -121,6 +121,8 @@ def _flatten_pydantic(value: object) -> object:
     for serialise in _serialisers(value):
         try:
             plain = flatten(serialise(), in_object=True)
+            if naive_forms and has_naive_time(plain):
+                continue
             if not (is_usual := is_plain(plain)):
                 check_value(plain)
             if (reason := difference(value, read_pydantic(kind, plain), allowed)) is not None:

@@ -26,8 +26,12 @@ find_zone = re.compile(rf"\.\d{{6}}{_MARK}".encode()).search
 def zoned_text(value: datetime | time) -> str:
     """Return the string of a value that has a `zone_name`."""
     whole, _, rest = value.isoformat(timespec="microseconds").partition(".")
-    digits = "".join(f"{ord(letter) - _SPACE:02}" for letter in zone_name(value))
-    return f"{whole}.{rest[:6]}{_MARK}{digits}{rest[6:]}"
+    return f"{whole}.{rest[:6]}{_MARK}{_digits(zone_name(value))}{rest[6:]}"
+
+
+@lru_cache(maxsize=1024)
+def _digits(name: str) -> str:
+    return "".join(f"{ord(letter) - _SPACE:02}" for letter in name)
 
 
 def split_zone(text: str) -> tuple[str, str]:
