@@ -50,7 +50,7 @@ def default_level(options: Mapping[str, Any]) -> PlainLevel:
 
     It is strong, unless one of `options` exists only for weak writes.
     """
-    is_weak = (
+    is_weak = options and (
         any(options.get(name) is not None for name in ("replicas", "wait_for", "merge"))
         or options.get("durable") is False
         or options.get("resolver") in ("siblings", "merge")

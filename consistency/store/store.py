@@ -461,8 +461,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 if state is None and not self._replica.quarantine.rows:
                     return default
                 if isinstance(state, RegisterState) and len(state.entries) == 1:
-                    value = state.entries[0].value
-                    return default if value is None else codec.read_value(value, self._what, key)
+                    return self._shown(key, state.entries[0].value, default)
             view = self._core.view(key)
         else:
             if options and self._parts.agreed and (entry := self._reads.at_once(key, options)):

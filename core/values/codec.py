@@ -28,7 +28,8 @@ from quorate.core.errors import Unreadable, UsageError
 from quorate.core.system.clock import fresh_random
 from quorate.core.values.conversion import Conversion
 from quorate.core.values.typed.details import (
-    MarkedValue,
+    DecodedValue,
+    EncodedValue,
     Reordered,
     UnsetKey,
     with_details,
@@ -193,7 +194,7 @@ def encode_value(
             or fits(value, depth_max)
         ):
             return _cbor_dumps(value)
-        if isinstance(value, MarkedValue):
+        if isinstance(value, EncodedValue):
             return value.data
         return _encode_converted(value, depth_max, keeps_unset)
     except Malformed as error:
@@ -219,19 +220,21 @@ def _encode_converted(value: object, depth_max: int, keeps_unset: bool) -> bytes
     except UsageError, UnicodeEncodeError:
         check_value(conversion.convert_inexact(value), depth_max)  # this names the invalid part
         raise
-    if not fits(plain, depth_max):
+    if not fits(plain, depth_max, any_zone=True):
         check_value(plain, depth_max)
     decode_value(data)
     return data
 
 
-def recode(value: object) -> bytes:
+def recode(value: object, *, is_canonical: bool = False) -> bytes:
     """Encode values that came from `decode_value`, without validating them again.
 
     Raises `UsageError` if they cannot be encoded.
     """
+    # With any custom encoder, cbor2 takes five times as long for every item.
+    encoders = None if fits(value, READ_DEPTH_MAX) else _WITH_CARE
     try:
-        return _cbor_dumps(value, encoders=_WITH_CARE)
+        return _cbor_dumps(value, encoders=encoders, canonical=is_canonical)
     except (cbor2.CBORError, ValueError, TypeError, OverflowError) as error:
         raise UsageError(f"the value cannot be encoded: {error}") from error
 
@@ -384,12 +387,12 @@ def _load_marked(pieces: list[bytes], read: Callable[[Any, bool], Any]) -> Any:
     return _cbor_loads(tagged, semantic_decoders=_RARE | {_MARK_TAG: read})
 
 
-def decode_marked(data: bytes) -> Any:
-    """Like `decode_value`, but return a `MarkedValue` if the value has unset fields."""
+def decode_with_bytes(data: bytes) -> Any:
+    """Like `decode_value`, but return a list or a dict as a `DecodedValue`."""
     plain = decode_value(data)
     if find_unset(data) and len(pieces := _split_at(_UNSET, data)) > 1:
-        return MarkedValue(plain, data, partial(_load_marked, pieces, _read_unset_key))
-    return plain
+        return DecodedValue(data, plain, partial(_load_marked, pieces, _read_unset_key))
+    return DecodedValue(data, plain, None) if type(plain) in (list, dict) else plain
 
 
 def without_details(data: bytes, *, keeps_zones: bool = False) -> bytes:
@@ -422,7 +425,7 @@ def canonical(data: bytes) -> bytes:
     """Return the same bytes for two values that differ only in details or the order of dicts."""
     if data[:1] >= b"\x80" or find_zone(data):
         with suppress(Exception):  # it is not an encoded value
-            return _cbor_dumps(decode_for_comparison(data), encoders=_WITH_CARE, canonical=True)
+            return recode(decode_for_comparison(data), is_canonical=True)
     return data
 
 
@@ -502,6 +505,10 @@ def _not_usual(value: Any, immutable: bool) -> int:
 
 
 _WITH_CARE: Final[Any] = {
+    str: cbor2.CBOREncoder.encode_string,  # a type that is missing here costs cbor2 an exception
+    int: cbor2.CBOREncoder.encode_int,
+    list: cbor2.CBOREncoder.encode_array,
+    dict: cbor2.CBOREncoder.encode_map,
     Decimal: _write_decimal,
     datetime: _write_datetime,
     Unreadable: _write_unreadable,

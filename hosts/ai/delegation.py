@@ -19,7 +19,7 @@ from pydantic_ai import RunContext, RunUsage, Tool, ToolFailed
 
 from quorate.core import errors
 from quorate.core.system.tasks import start_task
-from quorate.core.values.typed.details import unmarked
+from quorate.core.values.typed.details import plain_value
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.messaging.proxy import without_start
 from quorate.hosts.agents.model.durable import TakenBack, fitting_id
@@ -192,7 +192,7 @@ class Delegation:
         """Add the usage of each complete child answer, which includes that of its children."""
         for link in self._answers(run):
             if (child := find_run(self._group, link.child)[1]).note:  # its result is a `Reply`
-                reply = unmarked(answer_of(self._group, child))
+                reply = plain_value(answer_of(self._group, child))
                 usage.incr(RunUsage(**Usage(*reply[1])._asdict()))
 
     async def harmless_steps(

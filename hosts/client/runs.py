@@ -87,7 +87,7 @@ class RemoteRunHandleService:
         return with_note(value, note)
 
     async def send(self, name: str, value: bytes, change: WriteKeywords) -> None:
-        plain = codec.decode_marked(value)
+        plain = codec.decode_with_bytes(value)
         self.heard = await self._transport.write("run.send", self.id, name, plain, **change)
 
     async def cancel(self, change: WriteKeywords) -> None:

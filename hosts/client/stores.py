@@ -29,6 +29,8 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
+from quorate.core.values import codec
+from quorate.core.values.typed.details import EncodedValue
 from quorate.core.values.value_checks import check_size
 from quorate.hosts.client.connection import NEW_GROUP
 from quorate.hosts.client.host_only import refusals
@@ -158,17 +160,18 @@ class RemoteStore(Store):
 
     async def _change(self, method: str, options: dict[str, Any], *args: Any) -> Receipt:
         refuse_if_replaced()
-        for value in (args[-1], options.get("expected")):
-            check_size(value)  # a message is expanded before it is measured
         write = writer_for(self._transport, options)
         return receipt_of(await self._call(write, "store.change", options, method, args))
 
-    def _read_remote(self, method: str, options: dict[str, Any], *args: Any) -> Awaitable[Any]:
-        return self._call(self._transport.link.read, "store.read", options, method, args)
+    async def _read_remote(self, method: str, options: dict[str, Any], *args: Any) -> Any:
+        found = await self._call(self._transport.link.read, "store.read", options, method, args)
+        if type(found) is EncodedValue:
+            return codec.read_value(found.data, f"store {self.name!r}, key", args[0])
+        return found
 
     @resends_refusals
     async def put(self, key: str, value: Any, **options: Any) -> Receipt:
-        return await self._change("put", options, key, value)
+        return await self._change("put", options, key, EncodedValue(codec.encode_value(value)))
 
     @resends_refusals
     async def delete(self, key: str, **options: Any) -> Receipt:
@@ -176,7 +179,7 @@ class RemoteStore(Store):
 
     @resends_refusals
     async def cas(self, key: str, value: Any, **options: Any) -> Receipt:
-        return await self._change("cas", options, key, value)
+        return await self._change("cas", options, key, EncodedValue(codec.encode_value(value)))
 
     @resends_refusals
     async def promote(self, key: str, **options: Any) -> Receipt:
@@ -186,6 +189,7 @@ class RemoteStore(Store):
     async def operate(
         self, key: str, kind: str, op: str, args: list[Any], **options: Any
     ) -> Receipt:
+        check_size(args)  # a message is expanded before it is measured
         return await self._change("operate", options, key, kind, op, args)
 
     async def get(self, key: str, *, type: Any = None, default: Any = None, **options: Any) -> Any:

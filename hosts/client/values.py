@@ -29,7 +29,7 @@ from quorate.core.errors import (
 from quorate.core.machine.records import KvRecord
 from quorate.core.structures.tuples import maker
 from quorate.core.values import codec
-from quorate.core.values.typed.details import MarkedValue
+from quorate.core.values.typed.details import DecodedValue, EncodedValue
 from quorate.hosts.agents.model.durable import TakenBack
 from quorate.hosts.agents.model.envelope import error_of, error_parts
 from quorate.hosts.client.frames import BODY_BYTES_MAX
@@ -64,10 +64,13 @@ PARTS_DEPTH_MAX: Final = 12
 """Anything that is nested deeper is encoded as a plain value."""
 FEW_ITEMS: Final = 4
 """The items of a longer list are encoded together, if they can be."""
-_TAGGED: Final = (KvRecord, Page, TakenBack, MarkedValue, QuorateError)
+_TAGGED: Final = (KvRecord, Page, TakenBack, EncodedValue, QuorateError)
 _SCALARS: Final = frozenset((type(None), bool, int, float, str, bytes))
 UNSUPPORTED: Final = "unsupported"
 """The detail that marks a `UsageError` as `Unsupported`, which `error_parts` does not name."""
+ENCODED: Final = "encoded"
+ENCODED_CALLS: Final = ("store.change", "store.read")
+"""In these calls, a value with the mark `ENCODED` stays encoded. Hosts treat it as opaque."""
 READ_DEPTH_MAX: Final = 32
 _COMPACT: Final = b"\xdc\0\1"
 """Starts a body in MessagePack, as the header of a list of one item. No CBOR starts like this."""
@@ -140,8 +143,12 @@ def _packed(value: Any, depth: int, is_compact: bool) -> Any:
         if is_compact:
             raise OverflowError("the attributes of an error may have any type of CBOR")
         return _packed_error(value, depth)
-    if kind is MarkedValue:
-        return ["value", codec.encode_value(value), "marked"]
+    if kind is DecodedValue:
+        return ["value", value.data, "marked"]
+    if kind is EncodedValue:
+        if not is_compact:  # a peer of 0.4.0 would disconnect over an unreadable value
+            codec.read_value(value.data, "the value")
+        return ["value", value.data, ENCODED]
     return ["value", codec.encode_value(value)]
 
 
@@ -157,12 +164,13 @@ def _packed_error(error: QuorateError, depth: int) -> list[Any]:
     return ["error", parts, details]
 
 
-def unpack(body: bytes) -> Any:
-    """Decode a body that `pack` encoded. Raises `Malformed`."""
+def unpack(body: bytes, call: str = "") -> Any:
+    """Decode a body that `pack` encoded, of the call with this name. Raises `Malformed`."""
     try:
         if body.startswith(_UNTAGGED):
             return _decode(body)[0]
-        return _unpacked(_decode(body)[0] if body.startswith(_COMPACT) else codec.loads(body), 0)
+        packed = _decode(body)[0] if body.startswith(_COMPACT) else codec.loads(body)
+        return _unpacked(packed, 0, call)
     except (
         *(TypeError, ValueError, LookupError, AttributeError),
         *(RecursionError, msgspec.DecodeError),
@@ -170,7 +178,7 @@ def unpack(body: bytes) -> Any:
         raise codec.Malformed(f"the body of a frame cannot be read: {error!s:.200}") from error
 
 
-def _unpacked(packed: Any, depth: int) -> Any:
+def _unpacked(packed: Any, depth: int, call: str = "") -> Any:
     if type(packed) in _SCALARS:
         return packed
     if type(packed) is not list or depth > READ_DEPTH_MAX:
@@ -179,7 +187,9 @@ def _unpacked(packed: Any, depth: int) -> Any:
     if kind == "KvRecord":
         return _new_kv_record(tuple(parts))
     if kind == "value":
-        return (codec.decode_marked if parts[1:] else codec.decode_value)(parts[0])
+        if call in ENCODED_CALLS and parts[1:] == [ENCODED] and type(parts[0]) is bytes:
+            return EncodedValue(parts[0])
+        return (codec.decode_with_bytes if parts[1:] else codec.decode_value)(parts[0])
     if kind == "KvRecords":
         return _decode_kv_records(parts[0])
     if kind == "error":
@@ -189,7 +199,7 @@ def _unpacked(packed: Any, depth: int) -> Any:
         return Unsupported(str(error)) if UNSUPPORTED in parts[1] else error
     for at, part in enumerate(parts):
         if type(part) not in _SCALARS:
-            parts[at] = _unpacked(part, depth + 1)
+            parts[at] = _unpacked(part, depth + 1, call)
     if kind == "TakenBack":
         return TakenBack(*parts)
     return parts if kind == "list" else tuple(parts) if kind == "tuple" else _record(kind)(*parts)

@@ -28,7 +28,7 @@ from quorate.core.system.tasks import resolve, start_task
 from quorate.core.telemetry import tracing
 from quorate.core.telemetry.error_logging import Cause
 from quorate.core.values import typed
-from quorate.core.values.typed.details import unmarked
+from quorate.core.values.typed.details import plain_value
 from quorate.core.values.typed.type_hints import call_signature, function_hints
 from quorate.hosts.agents.model.departure import CLEAN_UP_S
 from quorate.hosts.agents.model.durable import request_id
@@ -90,7 +90,7 @@ class Stage:
 
     def read(self, value: Any) -> Any:
         """Convert a job's value to the type of the function's parameter."""
-        return self._read.again(value) if self._read and self._read.converts else unmarked(value)
+        return self._read.again(value) if self._read and self._read.converts else plain_value(value)
 
     async def call(self, value: Any) -> Any:
         """Call the stage's function, in a thread if it is a plain function.
@@ -312,7 +312,7 @@ class Worker:
     ) -> tuple[Verdict, list[asyncio.Future[None]]]:
         """Make one attempt. Return its report, and a future for each thread that still runs."""
         try:
-            value = job if type(stage) is ReportingStage else stage.read(job._marked_value())  # pyright: ignore[reportPrivateUsage]
+            value = job if type(stage) is ReportingStage else stage.read(job._decoded_value())  # pyright: ignore[reportPrivateUsage]
         except Exception as error:  # a worker with newer code may be able to read it
             return self._decline(job, error), []
         loop = self._loop

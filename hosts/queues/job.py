@@ -13,7 +13,7 @@ from quorate.core.group.large_values import Collected
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference, size_of
 from quorate.core.system.fence import write_in_flight
 from quorate.core.values import codec, typed
-from quorate.core.values.typed.details import unmarked
+from quorate.core.values.typed.details import plain_value
 from quorate.core.values.value_checks import zero_if_passed
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.request_retries import with_retries
@@ -118,15 +118,15 @@ class Job[T](PublicApi, Awaitable[Any]):
         Raises:
             UsageError: The job was listed, and its value is too large for a list. Use `Queue.get`.
         """
-        return unmarked(self._marked_value())
+        return plain_value(self._decoded_value())
 
-    def _marked_value(self) -> Any:
+    def _decoded_value(self) -> Any:
         if len(self._data) == REFERENCE_BYTES and is_reference(self._data):
             raise UsageError(
                 f"job {self.id!r} has {describe_large(self._data)}, which was not loaded: use "
                 f"queue.get({self.id!r})"
             )
-        value = codec.decode_marked(self._data)
+        value = codec.decode_with_bytes(self._data)
         kind = self._ref.type
         if kind is object or self.stage or self.status == "done":
             return value

@@ -139,9 +139,13 @@ def _result(data: bytes, fn: Callable[..., Any] | None, undo: Callable[..., Any]
     with suppress(Exception):
         if fn is not None:
             reader = answer_reader(fn)
-            return codec.decode_value(data) if reader is None else reader(codec.decode_marked(data))
+            return (
+                codec.decode_value(data)
+                if reader is None
+                else reader(codec.decode_with_bytes(data))
+            )
     with suppress(Exception):
         hint = next(hint for name, hint in function_hints(undo).items() if name != "return")
         if (reader := typed.reader(hint)) is not None:
-            return reader(codec.decode_marked(data))
+            return reader(codec.decode_with_bytes(data))
     return codec.decode_value(data)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from quorate.core.errors import RunStarted
 from quorate.core.system.tasks import retrieve_error, shield
 from quorate.core.values import codec
-from quorate.core.values.typed.details import MarkedValue, unmarked
+from quorate.core.values.typed.details import DecodedValue, plain_value
 from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo, is_stoppable
 from quorate.hosts.agents.model.envelope import decode_call
 from quorate.hosts.agents.model.message import HAS_EFFECT, IMPLICIT, OWNER
@@ -110,7 +110,7 @@ class RecordedAsk:
             raise
         if self._is_only_copy and IMPLICIT in self._options:
             self._calls.release([release_name(self._options["request_id"])])
-        answer = unmarked(recorded)
+        answer = plain_value(recorded)
         if "run" in answer:
             if self.future:  # it need not be awaited
                 self.future.add_done_callback(retrieve_error)
@@ -119,7 +119,7 @@ class RecordedAsk:
             )
         result = answer["result"]
         if recorded is not answer:
-            result = codec.decode_marked(recorded.data.removeprefix(_RESULT_PREFIX))
+            result = codec.decode_with_bytes(recorded.data.removeprefix(_RESULT_PREFIX))
         return read_answer(self._known.signature, result)
 
     async def _answer(self, step: StepScope) -> object:
@@ -135,8 +135,8 @@ class RecordedAsk:
             return {"run": started.run}
         if IMPLICIT in self._options and not sent.flags & HAS_EFFECT:
             step.note_read()
-        if type(result) is MarkedValue:
-            return codec.decode_marked(_RESULT_PREFIX + result.data)
+        if type(result) is DecodedValue:
+            return codec.decode_with_bytes(_RESULT_PREFIX + result.data)
         return {"result": result}
 
     def cancel(self) -> bool:

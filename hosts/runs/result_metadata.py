@@ -6,7 +6,7 @@ Rows store the note beside the result, so untyped callers get the same value as 
 from collections.abc import Callable
 from typing import Any
 
-from quorate.core.values.typed.details import unmarked
+from quorate.core.values.typed.details import plain_value
 
 
 class NoteMixin:
@@ -27,7 +27,7 @@ def note_of(value: object) -> str:
 def with_note(value: Any, note: str) -> Any:
     """Attach a note to a `NoteMixin` value, or to a copy of a plain result."""
     if note:
-        value = value if isinstance(value, NoteMixin) else _NotedList(unmarked(value))
+        value = value if isinstance(value, NoteMixin) else _NotedList(plain_value(value))
         vars(value)["_note"] = note
     return value
 
@@ -36,5 +36,5 @@ def read_result(plain: Any, read: Callable[[Any], Any] | None) -> Any:
     """Convert a plain result for the program. Only a `NoteMixin` type keeps the note."""
     if note := note_of(plain):
         plain = list(plain)
-    value = unmarked(plain) if read is None else read(plain)
+    value = plain_value(plain) if read is None else read(plain)
     return with_note(value, note) if isinstance(value, NoteMixin) else value

@@ -68,7 +68,7 @@ def saved_progress(default: Any = None, *, type: Any = object) -> Any:
     output.skip_to(row.attempts)
     if work := idempotent_attempt():
         work.continue_from(row.value)
-    return typed.read(codec.decode_marked(row.value), type, "the progress of a step")
+    return typed.read(codec.decode_with_bytes(row.value), type, "the progress of a step")
 
 
 def _attempt(what: str) -> tuple[Children, str, StepOutput]:

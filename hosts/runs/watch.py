@@ -93,7 +93,7 @@ def answer_of(group: Group, run: RunRow) -> Any:
     """Return the result of an ended run as `read_result` takes it, or raise its error."""
     if run.error is not None:
         raise error_of(run.error)
-    return with_note(codec.decode_marked(loaded(group.machine, run.answer)), run.note)
+    return with_note(codec.decode_with_bytes(loaded(group.machine, run.answer)), run.note)
 
 
 async def catch_up(group: Group, id_: str, timeout: float | None = None) -> None:

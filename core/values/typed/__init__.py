@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, get_origin
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.values.typed import deserialize
 from quorate.core.values.typed.compiler import Compiler
-from quorate.core.values.typed.details import MarkedValue, restore_unset, unmarked, with_details
+from quorate.core.values.typed.details import DecodedValue, plain_value, restore_unset, with_details
 from quorate.core.values.typed.discarded_fields import CompletedRead
 from quorate.core.values.typed.exact_types import VISITS_MAX, Check, exact_check
 from quorate.core.values.typed.round_trip import Tolerance, difference
@@ -72,9 +72,10 @@ class Reader(NamedTuple):
 
     def __call__(self, plain: Any) -> Any:
         """Return the declared value. Raises `ValueError`, which says what does not fit."""
-        if type(plain) is MarkedValue:
+        if type(plain) is DecodedValue:
             value = self(plain.plain)
-            restore_unset(value, plain.load_marks())
+            if plain.load_marks:
+                restore_unset(value, plain.load_marks())
             return value
         value = self.read(plain, {})
         if self.may_discard:
@@ -83,7 +84,7 @@ class Reader(NamedTuple):
 
     def again(self, value: object) -> Any:
         """Read a value that may have been rebuilt already. Raises `ValueError`."""
-        if type(value) is MarkedValue or is_plain(value):
+        if type(value) is DecodedValue or is_plain(value):
             return self(value)
         plain = with_details(value, _flatten(value, None), keeps_unset=False, reordered=dict)
         back = self.read(plain, {})
@@ -182,7 +183,7 @@ def read[T](value: object, wanted: TypeForm[T], what: str) -> T:
 
 def read_for_update(value: object, wanted: Any, what: str) -> tuple[Any, UnreadFields | None]:
     """Like `read`, but also return the fields that the type has not read, if there are any."""
-    reader, plain = _reader_of_type(wanted), unmarked(value)
+    reader, plain = _reader_of_type(wanted), plain_value(value)
     try:
         result = reader._replace(may_discard=False)(value)
     except ValueError as error:

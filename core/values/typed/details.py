@@ -34,18 +34,24 @@ class UnsetKey(str):
 
 
 @dataclass(slots=True)
-class MarkedValue:
-    """A decoded value that has unset fields, on its way to a `Reader` or to be encoded again."""
+class EncodedValue:
+    """An encoded value that is only passed on. `encode_value` returns its bytes unchecked."""
+
+    data: bytes
+
+
+@dataclass(slots=True)
+class DecodedValue(EncodedValue):
+    """A decoded list or dict with its bytes, on its way to a `Reader` or to be encoded again."""
 
     plain: Any
-    data: bytes
-    load_marks: Callable[[], Any]
-    """Returns `plain` with an `UnsetKey` for each unset field."""
+    load_marks: Callable[[], Any] | None
+    """Returns `plain` with an `UnsetKey` for each unset field, if it has any."""
 
 
-def unmarked(value: Any) -> Any:
+def plain_value(value: Any) -> Any:
     """Return what a program gets if it names no type."""
-    return value.plain if type(value) is MarkedValue else value
+    return value.plain if type(value) is DecodedValue else value
 
 
 def with_details(

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, cast
 from quorate.core.errors import Refused, UsageError
 from quorate.core.machine.records import AgentRecord
 from quorate.core.structures.dicts import drop_oldest
-from quorate.core.values.codec import decode_marked
+from quorate.core.values.codec import decode_with_bytes
 from quorate.hosts.agents.activation import message_loop
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.messaging.proxy import AgentProxy
@@ -50,7 +50,7 @@ class NoState:
 
     async def find(self, id_: str, *_: object) -> Answer | None:
         answer = self._answers.get(id_)
-        return None if answer is None else Answer(decode_marked(answer))
+        return None if answer is None else Answer(decode_with_bytes(answer))
 
     async def keep(self, id_: str, value: object, turn: Turn, *_: object) -> None:
         self._answers[id_] = encoded(value, turn.message.method)

@@ -399,7 +399,7 @@ class Calls:
             forward = ReleaseAt(self._group, message.peer)
             on_release(self._group, message, forward, release_name(request_id))
         try:
-            value = wire.codec.decode_marked(body)
+            value = wire.codec.decode_with_bytes(body)
         except QuorateError as error:
             error.outcome = "applied"  # the turn has committed; only the result is missing
             message.fail(error)

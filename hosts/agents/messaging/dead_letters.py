@@ -93,7 +93,7 @@ class RetryableLetter(DeadLetter):
     @property
     def args(self) -> tuple[Any, ...]:
         """See `DeadLetter.args`."""
-        return decode_call(self.body)[0]
+        return tuple(decode_call(self.body)[0])
 
     @property
     def kwargs(self) -> dict[str, Any]:

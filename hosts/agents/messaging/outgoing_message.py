@@ -13,7 +13,7 @@ from typing import Any, Protocol, cast
 from quorate.core.errors import BreakerOpen, OutcomeUnknown, Overloaded
 from quorate.core.group.loop_guard import fail_soon
 from quorate.core.structures.histogram import Histogram
-from quorate.core.values.typed.details import MarkedValue
+from quorate.core.values.typed.details import DecodedValue
 from quorate.core.values.value_checks import are_simple
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.messaging.breakers import Breakers
@@ -205,7 +205,7 @@ class OutgoingMessage(Message):
         if not ok and self.options and isinstance(value, OutcomeUnknown) and not value.request_id:
             # The message's request ID does not protect an update that the method made.
             value.request_id = "" if was_attempt(value) else self.options.get("request_id", "")
-        if ok and (self.known is not None or type(value) is MarkedValue):
+        if ok and (self.known is not None or type(value) is DecodedValue):
             value = read_answer(self.known and self.known.signature, value)
         if is_refused and (future := self.future) is not None:
             fail_soon(future, cast(Exception, value))

@@ -141,7 +141,7 @@ class StreamAsk(OutgoingMessage):
             self._acknowledged = self.cursor
             self._read_bytes = 0
             self.caller.tell_host_of(self, [wire.READ, self.id, self.cursor])
-        return read_answer(self.signature, codec.decode_marked(body))
+        return read_answer(self.signature, codec.decode_with_bytes(body))
 
     def _check_complete(self, count: object) -> None:
         if count != self.cursor:

@@ -32,7 +32,7 @@ from quorate.core.overload_errors import (
 )
 from quorate.core.structures.tuples import maker
 from quorate.core.values import codec
-from quorate.core.values.typed.details import MarkedValue, unmarked
+from quorate.core.values.typed.details import DecodedValue, plain_value
 from quorate.core.values.value_checks import is_simple, writable
 from quorate.hosts.agents.model.message import WAIT_S, Message, Sender
 from quorate.hosts.user_code.failures import text_of
@@ -164,15 +164,15 @@ def check(envelope: Any) -> Envelope:
 # --- values ---------------------------------------------------------------------------------------
 
 
-class MarkedArgs(tuple[Any, ...]):
-    """The decoded `args` of a call that has unset fields. A method gets only the items."""
+class DecodedArgs(tuple[Any, ...]):
+    """The decoded `args` of a call, with its bytes. A method gets only the items."""
 
-    call: MarkedValue
+    call: DecodedValue
 
 
 def encode_call(args: tuple[Any, ...], kwargs: dict[str, Any], what: str) -> bytes:
     """Encode the arguments of a call. Raises `UsageError` if one cannot be encoded."""
-    if type(args) is MarkedArgs and args.call.plain[1:] == ([kwargs] if kwargs else []):
+    if type(args) is DecodedArgs and args.call.plain[1:] == ([kwargs] if kwargs else []):
         return args.call.data  # the call is only passed on
     if not (args or kwargs):
         return _NO_ARGUMENTS
@@ -197,8 +197,8 @@ def decode_call(body: bytes) -> tuple[tuple[Any, ...], dict[str, Any]]:
         return (), {}
     if body[:2] == _ONE_ARGUMENT and len(body) <= _SHORT_BYTES and body[2:3] < b"\x80":  # a scalar
         return (codec.decode_value(body[2:]),), {}
-    call = codec.decode_marked(body)
-    parts: list[Any] = unmarked(call)
+    call = codec.decode_with_bytes(body)
+    parts: list[Any] = plain_value(call)
     if type(parts) is not list or not 0 < len(parts) < 3:
         raise UsageError("malformed arguments")
     args: list[Any]
@@ -206,11 +206,9 @@ def decode_call(body: bytes) -> tuple[tuple[Any, ...], dict[str, Any]]:
     args, kwargs = parts if len(parts) == 2 else (*parts, {})
     if type(args) is not list or type(kwargs) is not dict:
         raise UsageError("malformed arguments")
-    if call is parts:
-        return tuple(args), kwargs
-    marked = MarkedArgs(args)
-    marked.call = call
-    return marked, dict(kwargs)
+    decoded = DecodedArgs(args)
+    decoded.call = call
+    return decoded, dict(kwargs)
 
 
 def of_message(message: Message, sender: Sender, target: str, epoch: int, now: float) -> Envelope:
@@ -252,10 +250,10 @@ def encode_within(
 
 
 def isolated_answer(value: object, what: str) -> Any:
-    """Copy a result as a remote call would. The copy can be a `MarkedValue`."""
+    """Copy a result as a remote call would. The copy can be a `DecodedValue`."""
     if is_simple(value):
         return value
-    return codec.decode_marked(encode_within(value, f"{what}: the result"))
+    return codec.decode_with_bytes(encode_within(value, f"{what}: the result"))
 
 
 # --- errors ---------------------------------------------------------------------------------------

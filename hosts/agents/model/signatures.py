@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import UsageError
 from quorate.core.values import typed
-from quorate.core.values.typed.details import restore_unset, unmarked
+from quorate.core.values.typed.details import plain_value, restore_unset
 from quorate.core.values.typed.results import check_result, result_reader
 from quorate.core.values.typed.type_hints import (
     Hint,
@@ -22,7 +22,7 @@ from quorate.core.values.typed.type_hints import (
     is_special_form,
 )
 from quorate.core.values.value_checks import is_plain
-from quorate.hosts.agents.model.envelope import MarkedArgs
+from quorate.hosts.agents.model.envelope import DecodedArgs
 
 Convert = Callable[[typed.Reader, Any], Any]
 
@@ -49,7 +49,7 @@ class Signature(NamedTuple):
     ) -> tuple[tuple[Any, ...], dict[str, Any]]:
         """Rebuild the arguments. Raises `UsageError`, which names the one that does not fit."""
         rebuilt = self._each(typed.Reader.__call__, args, kwargs)
-        if type(args) is MarkedArgs:
+        if type(args) is DecodedArgs and args.call.load_marks:
             restore_unset(rebuilt, args.call.load_marks())
         return rebuilt
 
@@ -96,7 +96,7 @@ class Signature(NamedTuple):
         if self.answer is not None:
             with suppress(ValueError):
                 return self.answer(value)
-        return unmarked(value)
+        return plain_value(value)
 
 
 class _PassThroughSignature(Signature):
@@ -105,12 +105,12 @@ class _PassThroughSignature(Signature):
 
 
 PASS_THROUGH: Final = _PassThroughSignature("", (), {}, None)
-"""The signature of a call whose result is only encoded again. It keeps a `MarkedValue`."""
+"""The signature of a call whose result is only encoded again. It keeps a `DecodedValue`."""
 
 
 def read_answer(signature: Signature | None, value: object) -> Any:
     """Return a decoded result as its caller gets it."""
-    return unmarked(value) if signature is None else signature.made(value)
+    return plain_value(value) if signature is None else signature.made(value)
 
 
 def _checked(reader: typed.Reader, value: Any) -> Any:

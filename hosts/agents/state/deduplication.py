@@ -183,7 +183,7 @@ class StoredResults:
                     f"agent {agent!r}: request ID {id_!r:.60} was already used for {first!r}, not "
                     f"{method!r}: give each request its own ID"
                 )
-            return Answer(codec.decode_marked(loaded(group.machine, answer)), *more[1:2])
+            return Answer(codec.decode_with_bytes(loaded(group.machine, answer)), *more[1:2])
         if message.has_option(IMPLICIT):  # the caller did not ask for this limit
             return None
         kept = self._kept

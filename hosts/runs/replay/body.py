@@ -368,7 +368,9 @@ class Body:
         if ahead is not None and ahead[0] == data and not row.note:
             return ahead[1]
         try:
-            value = codec.decode_marked(self._load(data) if len(data) == REFERENCE_BYTES else data)
+            value = codec.decode_with_bytes(
+                self._load(data) if len(data) == REFERENCE_BYTES else data
+            )
             value = with_note(value, row.note)
             if request.call and request.call.is_internal and (row.note or not request.reader):
                 return value  # a child's result, which its proxy or handle reads

@@ -90,7 +90,7 @@ class Request(asyncio.Future[StepRow]):
     def _read(self, value: bytes) -> bool:
         try:
             if self.reader:
-                self.read_ahead = value, self.reader(codec.decode_marked(value))
+                self.read_ahead = value, self.reader(codec.decode_with_bytes(value))
         except Exception:
             return False
         return True

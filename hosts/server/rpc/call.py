@@ -34,6 +34,8 @@ class Connection(Protocol):
     role: Role
     client: ConnectedClient
     now: Callable[[], float]
+    stores: dict[tuple[str, str], Any]
+    """The handles of the stores that the client has used, by name and settings."""
 
     def send(self, kind: int, request: frames.Request, value: object) -> int: ...
     def end(self, call: Call, kind: int, value: object) -> None: ...
@@ -55,7 +57,7 @@ class Call:
     _room: asyncio.Event | None = None
 
     def __init__(self, connection: Connection, request: frames.Request, changes: bool) -> None:
-        self._connection = connection
+        self.connection = connection
         self.host = connection.host
         self.role: Role = connection.role
         self.client = connection.client
@@ -67,14 +69,14 @@ class Call:
     @property
     def left_s(self) -> float:
         """The seconds left until the call's deadline."""
-        return max(0.001, self._until - self._connection.now())
+        return max(0.001, self._until - self.connection.now())
 
     def done(self) -> bool:
         return self.is_over
 
     def set_result(self, result: object) -> None:
         try:
-            self._connection.end(self, frames.ANSWER, self.query() if self.query else result)
+            self.connection.end(self, frames.ANSWER, self.query() if self.query else result)
         except Exception as error:
             self.set_exception(error)
 
@@ -84,16 +86,18 @@ class Call:
             log.error("the client call %s failed", name, exc_info=error)
             text = f"{name}: an unexpected error on host {self.host.id!r}; see its log"
             error = (OutcomeUnknown if self.changes else QuorateError)(text)
-        self._connection.end(self, frames.ERROR, error)
+        self.connection.end(self, frames.ERROR, error)
 
     def change(self, request_id: str | None) -> WriteKeywords:
         """Return the options for one attempt of a write. The client does the retries."""
         self.host.runtime.group.once.tracker.track(request_id, is_remote=True)
+        if request_id is None:  # a write without further options takes a shorter path
+            return {"timeout": self.left_s}
         return {"timeout": self.left_s, "request_id": request_id}
 
     async def put(self, piece: object) -> None:
         """Send a stream item, and wait until the client's flow control window has room."""
-        size_bytes = self._connection.send(frames.PIECE, self.request, piece)
+        size_bytes = self.connection.send(frames.PIECE, self.request, piece)
         self._window_bytes += size_bytes + frames.PIECE_BYTES
         while self._window_bytes >= frames.WINDOW_BYTES:
             self._room = asyncio.Event()

@@ -59,6 +59,8 @@ NOTICE: Final = frames.Request(frames.CALL, 0, name="a notice")
 PLAIN_PULSES: Final = [pack((0,), "a pulse", is_compact=is_compact) for is_compact in (True, False)]
 """The bodies of a pulse that waits for no revision, and therefore needs no task."""
 NO_ADDRESS: Final = codec.encode_value("")
+NO_TRACE: Final = {fingerprints.CALLER: b""}
+"""What a write carries if its caller has no trace and is in no attempt."""
 UNTRACED: Final = nullcontext()
 ENDS: Final = {frames.ANSWER: "answered", frames.DROPPED: "no answer was given"}
 """How the audit log describes a call that ended without an error."""
@@ -82,6 +84,7 @@ class CallHandler:
         self.role: Role = role
         self._audit = audit
         self.client = ConnectedClient(host.runtime.group.clock.monotonic, role)
+        self.stores: dict[tuple[str, str], Any] = {}
         self._open: dict[int, Call] = {}
         self._unsent: deque[frames.Reply] = deque()
         self._urgent: deque[frames.Reply] = deque()
@@ -211,7 +214,8 @@ class CallHandler:
         try:
             function = self._authorize(request)
             carried = codec.loads(request.carried) if request.carried else None
-            work = function(call, *checked(function, unpack(request.body), request.name))
+            arguments = unpack(request.body, request.name)
+            work = function(call, *checked(function, arguments, request.name))
         except Exception as error:
             call.set_exception(error)
             return
@@ -247,8 +251,9 @@ class CallHandler:
             fence = Fence((grant,), pinned=(grant,))
         current_fence.set(fence)
         fingerprints.act_for(carried)
+        is_traced = tracing.in_use() or (carried and carried != NO_TRACE)
         try:
-            with tracing.resumed(carried, "") if carried or tracing.in_use() else UNTRACED:
+            with tracing.resumed(carried, "") if is_traced else UNTRACED:
                 result = await work
         except asyncio.CancelledError:
             self.end(call, frames.DROPPED, None)

@@ -6,7 +6,6 @@ Sessions arrive and return as tokens, so this host keeps no session state for a 
 from __future__ import annotations
 
 from contextlib import suppress
-from functools import cache
 from inspect import signature
 from typing import Any, Final, Literal
 
@@ -14,6 +13,8 @@ from quorate.consistency.store.options import check_names
 from quorate.consistency.store.receipts import Receipt
 from quorate.consistency.store.store import Store
 from quorate.core.errors import Unavailable, UsageError
+from quorate.core.structures.dicts import drop_oldest
+from quorate.core.values.typed.details import EncodedValue
 from quorate.core.version import PREVIOUS_RELEASE
 from quorate.hosts.server.rpc.call import Call
 from quorate.hosts.settings.roles import demand
@@ -24,35 +25,60 @@ Reads = Literal["get", "get_entry", "siblings", "read_crdt", "keys"]
 Where = tuple[str, dict[str, Any], bytes | None]
 """(store, settings, session token). An empty token starts a session; None means no session."""
 Options = list[tuple[str, Any]]
-_signature = cache(signature)
+HANDLES_MAX: Final = 64
+
+
+class _ClientStore(Store):
+    """The handle that serves a client. It leaves the decoding of a value to the client."""
+
+    def __init__(self, store: Store) -> None:
+        vars(self).update(vars(store))
+
+    @property
+    def is_open(self) -> bool:
+        """Whether opening the store again would change nothing."""
+        return self._parts.agreed and not self._core.is_deleted
+
+    def _shown(self, key: str, value: bytes | None, default: Any) -> Any:
+        return default if value is None else EncodedValue(value)
+
+
+def _open(call: Call, name: str, settings: dict[str, Any]) -> Store:
+    """Return the connection's handle for a store. Opening one costs as much as a read."""
+    handles, key = call.connection.stores, (name, repr(settings))
+    if key not in handles or not handles[key].is_open:
+        if name.startswith("quorate."):
+            raise UsageError(f"the store {name!r:.60} is quorate's own: a client cannot use it")
+        check_names(settings, SETTINGS, f"store {name!r:.60}")
+        handles[key] = _ClientStore(call.host.store(name, **settings))
+        drop_oldest(handles, HANDLES_MAX)
+    return handles[key]
 
 
 async def _do(
     call: Call, where: Where, method: str, args: list[Any], given: Options
 ) -> tuple[Any, bytes]:
     name, settings, token = where
-    if name.startswith("quorate."):
-        raise UsageError(f"the store {name!r:.60} is quorate's own: a client cannot use it")
-    check_names(settings, SETTINGS, f"store {name!r:.60}")
-    store, options = call.host.store(name, **settings), dict(given)
+    function, options = getattr(_open(call, name, settings), method), dict(given)
     past = None if token is None else call.host.session(token or None)
     if past is not None:
         await past.ready(call.left_s)
         options["session"] = past
     options["timeout"] = call.left_s
-    function = getattr(Store, method)
     try:
-        _signature(function).bind(store, *args, **options)
-    except TypeError as error:
-        raise UsageError(f"store {name!r}, {method}: {error}") from error
-    return await function(store, *args, **options), b"" if past is None else past.token
+        return await function(*args, **options), b"" if past is None else past.token
+    except TypeError:
+        try:
+            signature(function).bind(*args, **options)
+        except TypeError as error:
+            raise UsageError(f"store {name!r}, {method}: {error}") from error
+        raise
 
 
 async def change(
     call: Call, id_: str | None, where: Where, method: Changes, args: list[Any], given: Options
 ) -> Any:
-    call.host.runtime.group.once.tracker.track(id_, is_remote=True)
-    receipt, token = await _do(call, where, method, args, [*given, ("request_id", id_)])
+    receipt, token = await _do(call, where, method, args, [*given, *call.change(id_).items()])
     return fields_of(call, receipt), token
 
 

@@ -8,7 +8,7 @@ from typing import Any, Literal
 from quorate.consistency.store.options import check_names
 from quorate.core.errors import Compacted
 from quorate.core.telemetry import tracing
-from quorate.core.values import codec
+from quorate.core.values.typed.details import EncodedValue
 from quorate.hosts.server.rpc.call import Call
 from quorate.hosts.server.rpc.group import CURSOR_S
 from quorate.hosts.server.rpc.stores import fields_of
@@ -38,7 +38,7 @@ async def publish(
         await past.ready(call.left_s)
     options: Any = {**how, **call.change(id_), "session": past}
     with tracing.resumed(carried, ""):
-        receipt = await _topic(call, where).publish(subject, codec.decode_marked(data), **options)
+        receipt = await _topic(call, where).publish(subject, EncodedValue(data), **options)
     return fields_of(call, receipt), b"" if past is None else past.token
 
 

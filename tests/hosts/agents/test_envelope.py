@@ -74,7 +74,7 @@ def test_nothing_mutable_is_shared_between_agents_of_one_host() -> None:
     assert inside == {"apple": [1]}
     answer = wire.isolated_answer(basket, "total")
     basket.clear()
-    assert answer == {"apple": [1, 2]}
+    assert answer.plain == {"apple": [1, 2]}
 
 
 def test_an_argument_that_cannot_be_encoded_is_named() -> None:

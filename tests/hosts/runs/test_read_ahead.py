@@ -32,7 +32,7 @@ async def fetch(result) -> Page:
     ids=["large", "quick commit", "small", "unchecked"],
 )
 def test_a_result_is_read_once(monkeypatch, result, commit_s, expected):
-    events, received, decode = [], [], codec.decode_marked
+    events, received, decode = [], [], codec.decode_with_bytes
 
     async def keep_step(journal, name, row, **_):
         if name == "fetch":
@@ -41,7 +41,7 @@ def test_a_result_is_read_once(monkeypatch, result, commit_s, expected):
                 await pause(commit_s)
             events.append("committed")
 
-    def decode_marked(data):
+    def decode_with_bytes(data):
         if data == codec.encode_value(result):
             events.append("read")
         return decode(data)
@@ -53,7 +53,7 @@ def test_a_result_is_read_once(monkeypatch, result, commit_s, expected):
         await stage.start(body)
 
     monkeypatch.setattr(Journal, "keep_step", keep_step)
-    monkeypatch.setattr(codec, "decode_marked", decode_marked)
+    monkeypatch.setattr(codec, "decode_with_bytes", decode_with_bytes)
     play(scenario, 1)
     assert events == expected
     assert received == [Page.model_validate(result)] and received[0] is not result

@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 from quorate.consistency.crdt.values import element_bytes
 from quorate.core.values import codec, typed
-from quorate.core.values.typed.details import MarkedValue, nested_parts, unmarked
+from quorate.core.values.typed.details import DecodedValue, nested_parts, plain_value
 from quorate.hosts.runs.call_scopes import content_of
 
 MARK_BYTES = b"z\0\0\0\1a\xbb\0\0\0\0"
@@ -88,14 +88,14 @@ def assert_ordinary(plain) -> None:
 
 def check_round_trip(value) -> None:
     data = codec.encode_value(value, keeps_unset=True)
-    decoded = codec.decode_marked(data)
-    relayed = codec.decode_marked(codec.encode_value(decoded))
+    decoded = codec.decode_with_bytes(data)
+    relayed = codec.decode_with_bytes(codec.encode_value(decoded))
     reader = typed.reader(type(value))
     for back in reader(decoded), reader(relayed), reader.again(value):
         assert back == value
         assert details(back) == details(value)
         assert_ordinary(getattr(back, "anything", None))
-    assert_ordinary(unmarked(decoded))
+    assert_ordinary(plain_value(decoded))
     assert_ordinary(codec.decode_value(data))
     released = codec.recode(typed.as_plain(value))
     assert codec.loads(data) == codec.loads(released)  # what an earlier release reads
@@ -171,7 +171,9 @@ def test_a_nested_model_keeps_its_unset_fields(nesting, is_in_json_form):
     if is_in_json_form:  # a path has no other form
         kind = pydantic.create_model("Outer", part=kind, path=PurePosixPath)
         value = kind(part=value, path="/")
-    back = typed.read(codec.decode_marked(codec.encode_value(value, keeps_unset=True)), kind, "x")
+    back = typed.read(
+        codec.decode_with_bytes(codec.encode_value(value, keeps_unset=True)), kind, "x"
+    )
     patches = patches_of(back.part if is_in_json_form else back)
     assert {p.size: p.model_fields_set for p in patches} == {2: {"size"}, 1: {"period"}}
 
@@ -180,7 +182,7 @@ def test_a_newer_class_keeps_the_unset_fields_of_a_set():
     class Newer(Patch, frozen=True):
         colour: str = ""
 
-    stored = codec.decode_marked(codec.encode_value(set(PATCHES), keeps_unset=True))
+    stored = codec.decode_with_bytes(codec.encode_value(set(PATCHES), keeps_unset=True))
     patches = typed.read(stored, set[Newer], "x")
     assert {p.size: p.model_fields_set for p in patches} == {2: {"size"}, 1: {"period"}}
 
@@ -204,7 +206,8 @@ def test_injected_bugs_are_caught(monkeypatch, module, name, bug):
 )
 def test_data_that_resembles_a_mark_is_not_one(value):
     data = codec.encode_value(value, keeps_unset=True)
-    assert codec.decode_marked(data) == value
+    decoded = codec.decode_with_bytes(data)
+    assert plain_value(decoded) == value and not getattr(decoded, "load_marks", None)
     assert codec.without_details(data) == data
 
 
@@ -238,8 +241,8 @@ def test_a_field_that_the_reader_requires_is_set():
         area: float = 0.0
         scores: dict[str, int] = {}
 
-    decoded = codec.decode_marked(codec.encode_value(Address(), keeps_unset=True))
-    assert type(decoded) is MarkedValue
+    decoded = codec.decode_with_bytes(codec.encode_value(Address(), keeps_unset=True))
+    assert type(decoded) is DecodedValue
     located = typed.read(decoded, Located, "it")
     assert (located.model_fields_set, located.area) == ({"city"}, 416.0)
 

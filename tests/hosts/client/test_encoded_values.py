@@ -1,0 +1,122 @@
+"""A host passes on a client's values as they were encoded."""
+
+from collections import Counter
+
+import pytest
+
+import quorate
+from quorate.core.values import codec
+from quorate.core.values.typed.details import EncodedValue
+from quorate.hosts.client.values import pack, unpack
+from quorate.hosts.server.rpc import stores
+from tests.hosts.client.cluster_support import connected, scenario
+
+pytestmark = pytest.mark.sockets
+
+DOCUMENT = {"needle": [{"number": number} for number in range(50)]}
+UNREADABLE = EncodedValue(b"\xd9\x01\x02\x80")
+
+
+class Echo(quorate.Agent):
+    async def echo(self, value):
+        return value
+
+
+@pytest.fixture
+def passes(monkeypatch):
+    """Count how often `DOCUMENT` is encoded and decoded as a user's value."""
+    counts, walk, decode = Counter(), codec.fits, codec.decode_value
+
+    def fits(value, *args, **options):
+        counts["encoded"] += type(value) in (list, dict) and "needle" in repr(value)
+        return walk(value, *args, **options)
+
+    def decode_value(data):
+        counts["decoded"] += b"needle" in bytes(data)
+        return decode(data)
+
+    monkeypatch.setattr(codec, "fits", fits)
+    monkeypatch.setattr(codec, "decode_value", decode_value)
+    return counts
+
+
+@pytest.mark.parametrize("level", ["strong", "eventual"])
+@scenario
+async def test_only_the_client_encodes_and_decodes_a_value_of_a_store(passes, level):
+    async with connected() as (_, client):
+        store = client.store("documents", consistency=level)
+        await store.put("key", DOCUMENT)
+        assert await store.get("key") == DOCUMENT
+    assert passes == {"encoded": 1, "decoded": 1}
+
+
+@scenario
+async def test_only_the_client_encodes_and_decodes_a_message(passes):
+    async with connected() as (_, client):
+        await client.topic("documents").publish("new", DOCUMENT)
+        assert (await anext(client.topic("documents").watch(after=0))).value == DOCUMENT
+    assert passes == {"encoded": 1, "decoded": 1}
+
+
+@scenario
+async def test_an_argument_and_a_result_are_each_encoded_once(passes):
+    async with connected() as (host, client):
+        host.agents.register(Echo)
+        assert await client.agents.get(Echo, "echo").echo(DOCUMENT) == DOCUMENT
+    assert passes["encoded"] == 2
+
+
+@scenario
+async def test_an_unreadable_value_fails_only_its_own_read():
+    async with connected() as (host, client):
+        await host.store("documents").put("bad", UNREADABLE)
+        await host.store("documents").put("good", 1)
+        errors = []
+        for side in (host, client):
+            with pytest.raises(quorate.Unreadable) as caught:
+                await side.store("documents").get("bad")
+            errors.append((str(caught.value), caught.value.data))
+        assert errors[0] == errors[1]
+        assert await client.store("documents").get("good") == 1
+        assert client.statistics()["connections_total"] == 1
+
+
+def test_a_peer_of_the_previous_release_gets_an_error_for_an_unreadable_value():
+    with pytest.raises(quorate.Unreadable):
+        pack(UNREADABLE, "an answer", is_compact=False)
+
+
+def test_only_the_calls_of_stores_leave_a_value_encoded():
+    value = EncodedValue(codec.encode_value(DOCUMENT))
+    assert unpack(pack((value,), "a call"), "store.change") == (value,)
+    assert unpack(pack((value,), "a call"), "agents.update_meta")[0].plain == DOCUMENT
+    with pytest.raises(codec.Malformed):
+        unpack(pack((UNREADABLE,), "a call"), "agents.update_meta")
+
+
+@pytest.mark.parametrize("has_bug", [False, True], ids=["reopened", "injected-kept"])
+@scenario
+async def test_a_handle_that_the_host_keeps_ends_with_its_store(has_bug, monkeypatch):
+    if has_bug:
+        monkeypatch.setattr(stores._ClientStore, "is_open", True)
+    async with connected() as (host, client):
+        opened, store = [], host.store
+        monkeypatch.setattr(host, "store", lambda name, **how: opened.append(name) or store(name))
+        documents = client.store("documents")
+        for number in range(3):
+            await documents.put("key", number)
+        assert opened == ["documents"]
+        await host.delete_store("documents")
+        assert await documents.get("key") is None
+        assert (len(opened) == 1) is has_bug
+
+
+@scenario
+async def test_settings_are_checked_although_the_store_is_open():
+    async with connected() as (_, client):
+        await client.store("documents", durable=True).put("key", 1)
+        with pytest.raises(quorate.UsageError, match="durable"):
+            await client.store("documents", durable=1).put("key", 2)
+        with pytest.raises(quorate.UsageError, match="version"):
+            await client.store("documents").cas("key", 2)
+        assert await client.store("documents").get("key") == 1
