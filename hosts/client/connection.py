@@ -70,7 +70,7 @@ GATHER_TURNS_MAX: Final = 4
 """While calls are open, a message waits for this many turns of the loop, if each adds a call."""
 READS_AT_ONCE: Final = 32
 """A burst of reads is answered in parts, so that the host serves one while the client handles the
-next. Writes are not, because each part would cost a commit."""
+next. One with a write is not: a part would cost a commit, and a pause could lose an outcome."""
 ORDER_S: Final = 0.5
 """New calls wait this long for the changes that a leaving host has not answered yet."""
 LEADER_S: Final = 2.0
@@ -440,11 +440,13 @@ class ClusterLink:
             replies = await connection.receive()
             self.revision = max(self.revision, connection.revision)
             cuts = range(READS_AT_ONCE, len(replies) - READS_AT_ONCE // 2, READS_AT_ONCE)
+            calls = (self._open.get(reply.id) for reply in replies)
+            is_cut = cuts and not any(call.changes for call in calls if call)
             for at, reply in enumerate(replies):
+                if is_cut and at in cuts:
+                    await asyncio.sleep(0)  # the callers so far make their next calls
+                    await asyncio.sleep(0)  # and those are sent
                 if (exchange := self._open.get(reply.id)) is not None:
-                    if at in cuts and not exchange.changes:
-                        await asyncio.sleep(0)  # the callers so far make their next calls
-                        await asyncio.sleep(0)  # and those are sent
                     exchange.on_reply(reply, connection.explain)
                 is_removed = reply.kind == frames.ERROR and isinstance(
                     unpack(reply.body), RemovedFromCluster

@@ -16,7 +16,7 @@ from quorate.core.calls.pagination import Page, Pages, following
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
 from quorate.core.group.idempotency import WriteKeywords
-from quorate.core.values import codec
+from quorate.core.values.typed.details import EncodedValue
 from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.client.operations import request
 from quorate.hosts.client.subscriptions import RemoteStream, wait_for
@@ -87,8 +87,8 @@ class RemoteRunHandleService:
         return with_note(value, note)
 
     async def send(self, name: str, value: bytes, change: WriteKeywords) -> None:
-        plain = codec.decode_with_bytes(value)
-        self.heard = await self._transport.write("run.send", self.id, name, plain, **change)
+        sent = EncodedValue(value)
+        self.heard = await self._transport.write("run.send", self.id, name, sent, **change)
 
     async def cancel(self, change: WriteKeywords) -> None:
         self.heard = await self._transport.write("run.cancel", self.id, **change)

@@ -136,7 +136,7 @@ def writer_for(
 class RemoteStore(Store):
     """A client's handle for a store.
 
-    The host validates `settings` (see `Host.store`) on each call.
+    The host validates `settings` (see `Host.store`) when it opens the store.
     """
 
     def __init__(self, transport: RemoteTransport, name: str, settings: dict[str, Any]) -> None:

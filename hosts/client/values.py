@@ -70,7 +70,8 @@ UNSUPPORTED: Final = "unsupported"
 """The detail that marks a `UsageError` as `Unsupported`, which `error_parts` does not name."""
 ENCODED: Final = "encoded"
 ENCODED_CALLS: Final = ("store.change", "store.read")
-"""In these calls, a value with the mark `ENCODED` stays encoded. Hosts treat it as opaque."""
+ENCODED_DEPTH_MAX: Final = 2
+"""In these calls, a store's value with the mark `ENCODED` stays encoded. No part of one does."""
 READ_DEPTH_MAX: Final = 32
 _COMPACT: Final = b"\xdc\0\1"
 """Starts a body in MessagePack, as the header of a list of one item. No CBOR starts like this."""
@@ -199,7 +200,7 @@ def _unpacked(packed: Any, depth: int, call: str = "") -> Any:
         return Unsupported(str(error)) if UNSUPPORTED in parts[1] else error
     for at, part in enumerate(parts):
         if type(part) not in _SCALARS:
-            parts[at] = _unpacked(part, depth + 1, call)
+            parts[at] = _unpacked(part, depth + 1, call if depth < ENCODED_DEPTH_MAX else "")
     if kind == "TakenBack":
         return TakenBack(*parts)
     return parts if kind == "list" else tuple(parts) if kind == "tuple" else _record(kind)(*parts)

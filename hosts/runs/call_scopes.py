@@ -19,6 +19,7 @@ from quorate.core.calls.background_calls import until_answered
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.machine.large_values import size_of
 from quorate.core.values.codec import without_details
+from quorate.core.values.typed.details import plain_value
 from quorate.hosts.agents.model.durable import fitting_id, is_proxy_method
 from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.runs.call_matcher import CallMatcher
@@ -523,7 +524,7 @@ class BodyScope:
         return True
 
     async def record(self, name: str, work: Work, *, is_implicit: bool = False) -> Any:
-        """Do work as an internal step, and return its recorded result."""
+        """Do work as an internal step, and return its result as `decode_with_bytes` gives it."""
 
         async def call() -> Any:
             scope = current_scope()
@@ -572,7 +573,7 @@ class BodyScope:
     async def job_result(self, id_: str, wait: Callable[[], Awaitable[Any]]) -> Any:
         """Record the result of a job, which its queue keeps only for a while."""
         name = self.name(_result_label(f"job {digest(id_):015x}"), "")
-        return await self.record(name, lambda _: wait())
+        return plain_value(await self.record(name, lambda _: wait()))
 
     def cancel_awaited(self, step: str) -> None:
         """Cancel the children that a step was awaiting when it timed out or was cancelled."""

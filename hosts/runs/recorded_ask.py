@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from quorate.core.errors import RunStarted
 from quorate.core.system.tasks import retrieve_error, shield
 from quorate.core.values import codec
-from quorate.core.values.typed.details import DecodedValue, plain_value
+from quorate.core.values.typed.details import DecodedValue, EncodedValue, plain_value
 from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo, is_stoppable
 from quorate.hosts.agents.model.envelope import decode_call
 from quorate.hosts.agents.model.message import HAS_EFFECT, IMPLICIT, OWNER
@@ -118,7 +118,7 @@ class RecordedAsk:
                 f"the call started run {answer['run']!r}, which continues", run=answer["run"]
             )
         result = answer["result"]
-        if recorded is not answer:
+        if recorded is not answer and recorded.load_marks:
             result = codec.decode_with_bytes(recorded.data.removeprefix(_RESULT_PREFIX))
         return read_answer(self._known.signature, result)
 
@@ -136,7 +136,7 @@ class RecordedAsk:
         if IMPLICIT in self._options and not sent.flags & HAS_EFFECT:
             step.note_read()
         if type(result) is DecodedValue:
-            return codec.decode_with_bytes(_RESULT_PREFIX + result.data)
+            return EncodedValue(_RESULT_PREFIX + result.data)
         return {"result": result}
 
     def cancel(self) -> bool:

@@ -187,7 +187,7 @@ class _Iterated(Handle):
         return shown(bridge, bridge.read_on_loop(lambda: aiter(facade)))
 
 
-class _Listed(_Awaited):
+class _Listed(Handle):
     def __iter__(self) -> Iterator[Any]:
         """Wait for the loop once for each page, not for each row."""
         page = None
@@ -308,11 +308,11 @@ def methods_of(cls: type) -> dict[str, Callable[..., Any]]:
 
 @cache
 def _class_for(cls: type) -> type[Handle]:
-    if special := {Followed: _Copy, Budget: _Taken, Pages: _Listed}.get(cls):
+    if special := {Followed: _Copy, Budget: _Taken}.get(cls):
         return special
     protocols = {
         "__anext__": _Stepped,
-        "__aiter__": _Iterated,
+        "__aiter__": _Listed if cls is Pages else _Iterated,
         "__await__": _Awaited,
         "__aenter__": _Entered,
     }

@@ -118,8 +118,8 @@ class Row(NamedTuple):
         what = f"topic {self.topic!r}, message {self.subject!r}"
         value = codec.read_value(self.value, what)
         if kind is not None:
-            marked = codec.decode_with_bytes(self.value) if codec.find_unset(self.value) else value
-            value = typed.read(marked, kind, what)
+            value = codec.decode_with_bytes(self.value) if codec.find_unset(self.value) else value
+            value = typed.read(value, kind, what)
         correlation_id = (self.carried or {}).get("c", "")
         about = (self.topic, self.id, self.at_ms / 1000, self.host)
         return Message(self.subject, value, correlation_id, *about, self.carried)

@@ -28,7 +28,7 @@ from quorate.hosts.agents.activation.method_attempt import MethodAttempt
 from quorate.hosts.agents.activation.shared_commit import COLLECTING
 from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S
 from quorate.hosts.agents.model.classes import Method
-from quorate.hosts.agents.model.envelope import decode_call, isolated_answer
+from quorate.hosts.agents.model.envelope import DecodedArgs, decode_call, isolated_answer
 from quorate.hosts.agents.model.lifecycle import Status
 from quorate.hosts.agents.model.log_context import belong_to, working
 from quorate.hosts.agents.model.message import (
@@ -386,6 +386,8 @@ def call_method(activation: Activation, turn: Turn, method: Method) -> Any:
         message.body = None
     args = message.args
     kwargs = message.kwargs
+    if type(args) is DecodedArgs and not args.call.load_marks:
+        message.args = tuple(args)  # a long turn must not also keep the encoded arguments
     if method.signature is not None:
         args, kwargs = method.signature.read(args, kwargs)
     if method.durable is None:  # a durable method only starts its run in this turn

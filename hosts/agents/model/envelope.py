@@ -172,12 +172,12 @@ class DecodedArgs(tuple[Any, ...]):
 
 def encode_call(args: tuple[Any, ...], kwargs: dict[str, Any], what: str) -> bytes:
     """Encode the arguments of a call. Raises `UsageError` if one cannot be encoded."""
-    if type(args) is DecodedArgs and args.call.plain[1:] == ([kwargs] if kwargs else []):
-        return args.call.data  # the call is only passed on
     if not (args or kwargs):
         return _NO_ARGUMENTS
     try:
-        if not kwargs and len(args) == 1 and is_simple(args[0]):
+        if type(args) is DecodedArgs and args.call.plain[1:] == ([kwargs] if kwargs else []):
+            body = args.call.data  # the call is only passed on
+        elif not kwargs and len(args) == 1 and is_simple(args[0]):
             body = _ONE_ARGUMENT + codec.dumps(args[0])
         else:
             parts = [list(args), kwargs] if kwargs else [list(args)]

@@ -214,7 +214,7 @@ class Body:
             _signature(method.durable).bind(None, *args, **kwargs)
         except TypeError as error:
             raise TypeError(f"{what} does not take the arguments of the run: {error}") from None
-        return method, args, kwargs
+        return method, tuple(args), kwargs  # without the encoded arguments
 
     def _failure(self, error: BaseException) -> Outcome:
         leaves = list(_leaves(error))

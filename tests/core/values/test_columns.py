@@ -6,7 +6,6 @@ from collections import UserString
 from enum import StrEnum
 from zoneinfo import ZoneInfo
 
-import cbor2
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -106,13 +105,3 @@ def test_an_offset_with_microseconds_is_still_refused():
     zone = dt.timezone(dt.timedelta(hours=1, microseconds=1))
     with pytest.raises(UsageError, match="whole seconds"):
         codec.encode_value([NOON, NOON.replace(tzinfo=zone)])
-
-
-@settings(max_examples=amount(100, soak=2000))
-@given(VALUES, st.booleans())
-def test_recode_gives_the_bytes_of_the_custom_encoders_alone(value, is_canonical):
-    custom = {
-        kind: write for kind, write in codec._WITH_CARE.items() if kind.__module__ != "builtins"
-    }
-    expected = cbor2.dumps(value, encoders=custom, canonical=is_canonical)
-    assert codec.recode(value, is_canonical=is_canonical) == expected

@@ -211,3 +211,14 @@ def test_a_cached_property_of_a_model_does_not_count_towards_its_size():
             return self
 
     check_size(Node(name="a").root)
+
+
+@settings(max_examples=amount(100, soak=2000))
+@pytest.mark.parametrize("is_canonical", [False, True])
+@given(value=VALUES)
+def test_recode_gives_the_bytes_of_the_custom_encoders_alone(value, is_canonical):
+    custom = {
+        kind: write for kind, write in codec._WITH_CARE.items() if kind.__module__ != "builtins"
+    }
+    expected = cbor2.dumps(value, encoders=custom, canonical=is_canonical)
+    assert codec.recode(value, is_canonical=is_canonical) == expected

@@ -92,6 +92,8 @@ def test_only_the_calls_of_stores_leave_a_value_encoded():
     assert unpack(pack((value,), "a call"), "agents.update_meta")[0].plain == DOCUMENT
     with pytest.raises(codec.Malformed):
         unpack(pack((UNREADABLE,), "a call"), "agents.update_meta")
+    with pytest.raises(codec.Malformed):
+        unpack(pack((("key", "or_set", "add", [UNREADABLE]),), "a call"), "store.change")
 
 
 @pytest.mark.parametrize("has_bug", [False, True], ids=["reopened", "injected-kept"])
