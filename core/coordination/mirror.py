@@ -16,7 +16,7 @@ from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Coroutine, ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
 from copy import copy, deepcopy
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, cast
 
 from quorate.core.calls.pagination import Page
 from quorate.core.errors import (
@@ -39,6 +39,7 @@ from quorate.core.machine.records import Event
 from quorate.core.system.tasks import time_limit
 from quorate.core.values.codec import decode_value, recode, show_value
 from quorate.core.values.typed import V
+from quorate.core.values.typed.details import EncodedValue
 
 PAGE_KEYS: Final = 1000
 AGAIN_S: Final = 0.5
@@ -47,12 +48,6 @@ CONFIRM_S: Final = 2.0
 LAST_KEY: Final = "\U0010ffff"
 ReadPage = Callable[[str, int], Awaitable[Page[Any]]]
 """Takes (after, limit). Each row is a tuple that begins with a key and its value."""
-
-
-class _Encoded(NamedTuple):
-    """A list or dict. Decoding it for each reader is much faster than `deepcopy`."""
-
-    data: bytes
 
 
 class _LatestRead:
@@ -194,7 +189,8 @@ class _Keeper:
 
     def _converted(self, key: str, value: object) -> object:
         if self.kind is None and isinstance(value, list | dict):
-            return _Encoded(recode(cast(object, value)))
+            # Decoding it for each reader is much faster than `deepcopy`.
+            return EncodedValue(recode(cast(object, value)))
         try:
             return value if self.kind is None else as_type(value, self.kind, key)
         except UsageError as error:  # for the readers of this key; the updates must go on
@@ -278,7 +274,7 @@ class Followed(Mapping[str, V]):
         return self._keeper.values
 
     def _own_copy(self, value: V) -> V:
-        if isinstance(value, _Encoded):
+        if isinstance(value, EncodedValue):
             return decode_value(value.data)
         if self._keeper.kind is None:
             return value

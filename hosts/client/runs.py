@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any, cast
 
@@ -15,6 +15,7 @@ from quorate.core.calls.background_calls import call_context
 from quorate.core.calls.pagination import Page, Pages, following
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
+from quorate.core.group.fingerprints import first_write_wins
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.values.typed.details import EncodedValue
 from quorate.hosts.agents.model.envelope import encode_call
@@ -140,12 +141,12 @@ class RemoteRunService:
         self, call: RunCall, start: RunStart, timeout: float | None, retry: Retry | int | None
     ) -> Run[Any]:
         change: WriteKeywords = {"timeout": timeout, "request_id": start.id, "retry": retry}
-        if start.key:
-            limits = start.key, start.key_limit_runs or None
-            id_, heard = await self._order("runs.start_keyed", call, change, start.delay_s, *limits)
-        else:
-            check_not_limited(None, start.key_limit_runs)
-            id_, heard = await self._order("runs.start", call, change, start.delay_s)
+        check_not_limited(None, 0 if start.key else start.key_limit_runs)
+        limits = (start.key, start.key_limit_runs or None) if start.key else ()
+        name = "runs.start_keyed" if start.key else "runs.start"
+        # Nobody can reuse a generated ID, so the host needs no fingerprint of the arguments.
+        with nullcontext() if start.is_named else first_write_wins():
+            id_, heard = await self._order(name, call, change, start.delay_s, *limits)
         return Run(self.handle(id_, heard), converter_of(call.known))
 
     async def schedule(self, call: RunCall, name: str, when: object, change: WriteKeywords) -> None:

@@ -21,6 +21,10 @@ class Echo(quorate.Agent):
     async def echo(self, value):
         return value
 
+    @quorate.durable
+    async def run(self, value):
+        return value
+
 
 @pytest.fixture
 def passes(monkeypatch):
@@ -64,6 +68,19 @@ async def test_an_argument_and_a_result_are_each_encoded_once(passes):
         host.agents.register(Echo)
         assert await client.agents.get(Echo, "echo").echo(DOCUMENT) == DOCUMENT
     assert passes["encoded"] == 2
+
+
+@pytest.mark.parametrize(("request_id", "fingerprints"), [(None, 0), ("named", 1)])
+@scenario
+async def test_only_a_named_run_needs_a_fingerprint(request_id, fingerprints, monkeypatch):
+    async with connected() as (host, client):
+        host.agents.register(Echo)
+        echo, seen = await client.agents.start(Echo, "echo"), []
+        monkeypatch.setattr(codec, "canonical", lambda data: seen.append(data) or data)
+        assert (
+            await (await client.runs.start(echo.run(DOCUMENT), request_id=request_id)) == DOCUMENT
+        )
+    assert sum(b"needle" in data for data in seen) == fingerprints
 
 
 @scenario
