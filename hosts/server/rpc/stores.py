@@ -33,11 +33,13 @@ class _ClientStore(Store):
 
     def __init__(self, store: Store) -> None:
         vars(self).update(vars(store))
+        # Only then were the client's settings compared with the cluster's definition.
+        self._checked_core = self._core if self._parts.agreed else None
 
     @property
     def is_open(self) -> bool:
         """Whether opening the store again would change nothing."""
-        return self._parts.agreed and not self._core.is_deleted
+        return self._checked_core is self._core and self._parts.agreed and not self._core.is_deleted
 
     def _shown(self, key: str, value: bytes | None, default: Any) -> Any:
         return default if value is None else EncodedValue(value)

@@ -1,5 +1,6 @@
 """A host passes on a client's values as they were encoded."""
 
+import asyncio
 from collections import Counter
 
 import pytest
@@ -119,6 +120,7 @@ async def test_a_handle_that_the_host_keeps_ends_with_its_store(has_bug, monkeyp
     if has_bug:
         monkeypatch.setattr(stores._ClientStore, "is_open", True)
     async with connected() as (host, client):
+        await host.store("documents").put("key", 0)
         opened, store = [], host.store
         monkeypatch.setattr(host, "store", lambda name, **how: opened.append(name) or store(name))
         documents = client.store("documents")
@@ -139,3 +141,14 @@ async def test_settings_are_checked_although_the_store_is_open():
         with pytest.raises(quorate.UsageError, match="version"):
             await client.store("documents").cas("key", 2)
         assert await client.store("documents").get("key") == 1
+
+
+@scenario
+async def test_settings_that_lose_against_another_definition_stay_refused():
+    async with connected() as (_, client):
+        winner = client.store("documents", resolver="lww")
+        loser = client.store("documents", resolver="siblings")
+        await asyncio.gather(winner.put("key", 1), loser.put("other", 2), return_exceptions=True)
+        assert await client.store("documents").get("key") == 1
+        with pytest.raises(quorate.ConfigError):
+            await loser.put("other", 3)
