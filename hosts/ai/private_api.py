@@ -13,7 +13,7 @@ from quorate.hosts.adapters.versions import check_framework  # tidy-ok: it impor
 _TOOLSET = "pydantic_ai.durable_exec._toolset"
 _CAPABILITY = "pydantic_ai.durable_exec:BaseDurabilityCapability"
 check_framework(
-    *("pydantic-ai-slim", "2.82", "2.85", f"{_TOOLSET}:DurableToolsetBase"),
+    *("pydantic-ai-slim", "2.82", "2.86", f"{_TOOLSET}:DurableToolsetBase"),
     *(f"{_TOOLSET}:wrap_tool_call_result", f"{_TOOLSET}:unwrap_tool_call_result"),
     *(f"{_CAPABILITY}._model_request_operation", f"{_CAPABILITY}._model_request_stream_operation"),
     f"{_CAPABILITY}._withdraw_unreturned_response",
