@@ -13,7 +13,7 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, Final
 
@@ -24,7 +24,7 @@ from quorate.core.group.command_versions import NAMESPACE
 from quorate.core.group.rpc import Reply, answer
 from quorate.core.raft.members import Change
 from quorate.hosts.node.bootstrap.addresses import check_dialled
-from quorate.hosts.node.membership.former_members import LEAVING, forget_host
+from quorate.hosts.node.membership.former_members import LEAVING, REPLACED_BY, forget_host
 from quorate.hosts.node.membership.leader_requests import ask_change
 from quorate.hosts.node.runtime.runtime import Runtime
 from quorate.hosts.settings.config import check_host_id
@@ -84,11 +84,11 @@ class Voters:
         members = self._runtime.configuration.members
         return [m.id for m in members if m.role == role and silent_s(m.id) < within_s]
 
-    def _spare(self) -> str | None:
-        """Return a learner that can vote at once, if there is one."""
+    def _spare(self, among: Sequence[str] = ()) -> str | None:
+        """Return a learner that can vote at once, if there is one. `among` limits the choice."""
         runtime = self._runtime
         learners = (m.id for m in runtime.configuration.members if m.role == "learner")
-        caught_up = filter(runtime.raft.node.membership.is_caught_up, learners)
+        caught_up = filter(runtime.raft.node.membership.is_caught_up, among or learners)
         return next(filter(runtime.mesh.is_up, caught_up), None)
 
     # --- keeping the number of voters -------------------------------------------------------------
@@ -110,9 +110,12 @@ class Voters:
         if len(voters) > count and len(answering) < len(voters):
             return Change("demote", min(set(voters).difference(answering)))
         coming = self._answering("staging", silent_s)
-        if len(answering) + len(coming) < count and (spare := self._spare()):
-            return Change("promote", spare)
-        return None
+        if len(answering) + len(coming) >= count:
+            return None
+        # `Members.replace` is about to promote its successor, so no other learner gets that vote.
+        learners = self._answering("learner", silent_s)
+        spare = self._spare([one for one in learners if self.stored(REPLACED_BY + one)])
+        return None if spare is None else Change("promote", spare)
 
     # --- joining ----------------------------------------------------------------------------------
 

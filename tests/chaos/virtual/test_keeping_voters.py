@@ -9,6 +9,8 @@ import pytest
 from quorate import Unavailable, UsageError
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.raft.membership import Membership
+from quorate.hosts.node.membership import voters
+from quorate.hosts.node.membership.members import Members
 from quorate.hosts.node.membership.voters import Voters
 from tests.chaos.virtual.support import roles
 
@@ -86,6 +88,32 @@ def test_restarts_and_short_absences_move_no_vote(injected, monkeypatch):
             assert (learner.runtime.raft.node.configuration_index != index) == injected
             listed = await cluster.hosts["a"].request("members.list")
             assert listed["keep_voters"] == {"count": 3, "silent_s": 4.0}
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("injected", [False, True])
+def test_the_vote_of_a_replaced_member_goes_to_its_successor(injected, monkeypatch):
+    """Injected bug: the leader does not know that a replacement is under way."""
+    if injected:
+        monkeypatch.setattr(voters, "REPLACED_BY", "unknown/")
+    add = Members.add
+
+    async def add_late(self, *member, role="voter", **change):
+        await asyncio.sleep(3 * (role == "voter"))  # the leader counts its voters meanwhile
+        return await add(self, *member, role=role, **change)
+
+    async def scenario():
+        async with VirtualCluster.local(3) as cluster:
+            learner = await with_learner(cluster, is_keeping=False)
+            await learner.members.keep_voters(3, silent_s=60)
+            await cluster.kill("c")
+            await cluster.restart("e", peers={}, join=True)
+            await asyncio.sleep(3)
+            monkeypatch.setattr(Members, "add", add_late)
+            await cluster.hosts["a"].members.replace("c", "e", "e:1")
+            await asyncio.sleep(3)
+            assert roles(learner) == ("abde/" if injected else "abe/d")
 
     run(scenario())
 
