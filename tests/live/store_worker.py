@@ -59,17 +59,20 @@ class Worker:
                 await asyncio.sleep(0.05)
             await asyncio.sleep(PAUSE_S)
 
-    async def dump(self) -> None:
+    def root(self) -> int:
         replica = self.host.runtime.stores.replica
         replica.settle()
-        tell(
-            "dump",
-            keys=[key for key in replica.keys(STORE) if "/" in key],
-            likes=await self.store.pn_counter("likes").value(),
-            tags=await self.store.or_set("tags").value(),
-            root=replica.tree(STORE).level(0)[0],
-            actor=replica.actor,
-        )
+        return replica.tree(STORE).level(0)[0]
+
+    async def dump(self) -> None:
+        """Report one state. The reads wait while a wiped host is refilled, so they may repeat."""
+        root = None
+        while root != (root := self.root()):
+            likes = await self.store.pn_counter("likes").value()
+            tags = await self.store.or_set("tags").value()
+        replica = self.host.runtime.stores.replica
+        keys = [key for key in replica.keys(STORE) if "/" in key]
+        tell("dump", keys=keys, likes=likes, tags=tags, root=root, actor=replica.actor)
 
 
 async def main(parts: dict[str, Any]) -> None:
