@@ -32,15 +32,18 @@ class Worker:
         self.run = run
         self.store = host.store(STORE, replicas=3, consistency="eventual")
         self.loading = False
+        self.halted = [asyncio.Event() for _ in range(WRITERS)]
 
     async def writer(self, number: int) -> None:
         likes, tags = self.store.pn_counter("likes"), self.store.or_set("tags")
         made = 0
         while True:
             if not self.loading:
+                self.halted[number].set()
                 await asyncio.sleep(0.02)
                 continue
             made += 1
+            self.halted[number].clear()
             key = f"{self.host.id}/{self.run}/{number}/{made}"
             try:
                 if made % 8 == 0:
@@ -66,6 +69,8 @@ class Worker:
 
     async def dump(self) -> None:
         """Report one state. The reads wait while a wiped host is refilled, so they may repeat."""
+        for halted in self.halted:
+            await halted.wait()
         root = None
         while root != (root := self.root()):
             likes = await self.store.pn_counter("likes").value()

@@ -115,15 +115,18 @@ class Town:
     def logs(self) -> str:
         return "".join(f"\n{p.name}: {p.read_text()[-600:]}" for p in self.folder.glob("*.log"))
 
+    async def dump(self) -> None:
+        self.dumps.clear()
+        await self.order("dump")
+        await self.until(lambda: len(self.dumps) == len(HOSTS), "no dump came")
+
     async def converge(self) -> None:
         """Halt, then wait until all hosts show the same."""
         await self.order("halt")
-        await asyncio.sleep(0.3)
+        await self.dump()  # each host answers once its last updates have ended
         end = asyncio.get_running_loop().time() + MAX_WAIT_S
         while True:
-            self.dumps.clear()
-            await self.order("dump")
-            await self.until(lambda: len(self.dumps) == len(HOSTS), "no dump came")
+            await self.dump()
             if len({dump["root"] for dump in self.dumps.values()}) == 1:
                 return
             assert asyncio.get_running_loop().time() < end, "the hosts did not converge"
