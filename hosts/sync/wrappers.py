@@ -187,7 +187,7 @@ class _Iterated(Handle):
         return shown(bridge, bridge.read_on_loop(lambda: aiter(facade)))
 
 
-class _Listed(Handle):
+class _PagedIteration(Handle):
     def __iter__(self) -> Iterator[Any]:
         """Wait for the loop once for each page, not for each row."""
         page = None
@@ -312,7 +312,7 @@ def _class_for(cls: type) -> type[Handle]:
         return special
     protocols = {
         "__anext__": _Stepped,
-        "__aiter__": _Listed if cls is Pages else _Iterated,
+        "__aiter__": _PagedIteration if cls is Pages else _Iterated,
         "__await__": _Awaited,
         "__aenter__": _Entered,
     }

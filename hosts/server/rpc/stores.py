@@ -28,7 +28,7 @@ Options = list[tuple[str, Any]]
 HANDLES_MAX: Final = 64
 
 
-class _ClientStore(Store):
+class _StoreForClient(Store):
     """The handle that serves a client. It leaves the decoding of a value to the client."""
 
     def __init__(self, store: Store) -> None:
@@ -37,7 +37,7 @@ class _ClientStore(Store):
         self._checked_core = self._core if self._parts.agreed else None
 
     @property
-    def is_open(self) -> bool:
+    def is_reusable(self) -> bool:
         """Whether opening the store again would change nothing."""
         return self._checked_core is self._core and self._parts.agreed and not self._core.is_deleted
 
@@ -48,11 +48,11 @@ class _ClientStore(Store):
 def _open(call: Call, name: str, settings: dict[str, Any]) -> Store:
     """Return the connection's handle for a store. Opening one costs as much as a read."""
     handles, key = call.connection.stores, (name, repr(settings))
-    if key not in handles or not handles[key].is_open:
+    if key not in handles or not handles[key].is_reusable:
         if name.startswith("quorate."):
             raise UsageError(f"the store {name!r:.60} is quorate's own: a client cannot use it")
         check_names(settings, SETTINGS, f"store {name!r:.60}")
-        handles[key] = _ClientStore(call.host.store(name, **settings))
+        handles[key] = _StoreForClient(call.host.store(name, **settings))
         drop_oldest(handles, HANDLES_MAX)
     return handles[key]
 

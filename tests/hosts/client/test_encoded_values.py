@@ -118,7 +118,7 @@ def test_only_the_calls_of_stores_leave_a_value_encoded():
 @scenario
 async def test_a_handle_that_the_host_keeps_ends_with_its_store(has_bug, monkeypatch):
     if has_bug:
-        monkeypatch.setattr(stores._ClientStore, "is_open", True)
+        monkeypatch.setattr(stores._StoreForClient, "is_reusable", True)
     async with connected() as (host, client):
         await host.store("documents").put("key", 0)
         opened, store = [], host.store
