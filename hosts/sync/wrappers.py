@@ -15,6 +15,7 @@ import inspect
 import threading
 from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Iterator, Mapping
 from functools import cache, partial, wraps
+from itertools import chain
 from typing import Any, Self, cast
 
 from quorate.core.calls.pagination import Page, Pages
@@ -30,6 +31,7 @@ from quorate.hosts.sync.wrapping_rules import TAKE_WORK, in_threads, is_facade, 
 Again = Callable[[], "Handle"]
 DRAINED = ("work", "take", "singleton", "shards")
 """The methods whose work SIGTERM lets finish."""
+_NO_TIMEOUT = "a timeout would end this stream: only watches and queues take one"
 
 
 class Handle:
@@ -187,15 +189,26 @@ class _Iterated(Handle):
         return shown(bridge, bridge.read_on_loop(lambda: aiter(facade)))
 
 
+class _Rows(chain[Any]):
+    def next(self, timeout: float | None = None) -> Any:
+        """Return the next row of a listing. See `_Stepped.next`."""
+        if timeout is not None:
+            raise UsageError(_NO_TIMEOUT)
+        return next(self)
+
+
 class _PagedIteration(Handle):
     def __iter__(self) -> Iterator[Any]:
+        return _Rows.from_iterable(self._pages())
+
+    def _pages(self) -> Iterator[Page[Any]]:
         """Wait for the loop once for each page, not for each row."""
         page = None
         while True:
             bridge, listing = self._here()
             if (page := bridge.run(partial(listing._page_after, page))) is None:
                 return
-            yield from shown(bridge, page)
+            yield shown(bridge, page)
 
 
 class _Stepped(Handle):
@@ -224,7 +237,7 @@ class _Stepped(Handle):
         if timeout is not None and (
             isinstance(facade, AsyncGenerator) or "Invocation" in own_bases(facade.__class__)
         ):
-            raise UsageError("a timeout would end this stream: only watches and queues take one")
+            raise UsageError(_NO_TIMEOUT)
         try:
             return shown(bridge, bridge.run(lambda: _within(timeout, anext(facade))))
         except StopAsyncIteration:

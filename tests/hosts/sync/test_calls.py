@@ -324,6 +324,18 @@ def test_a_listing_waits_for_the_loop_once_for_each_page(either, waits):
     assert len(waits) == 4  # three pages, and the end
 
 
+def test_the_iterator_of_a_listing_has_the_next_method_of_the_stub(either):
+    cluster, name = either
+    kv = cluster.kv.namespace(f"next-{name}")
+    kv.txn(quorate.Then(quorate.put("a", 1), quorate.put("b", 2)))
+    rows = iter(kv.range(limit=1))
+    with pytest.raises(quorate.UsageError, match="only watches and queues"):
+        rows.next(timeout=1)
+    assert [rows.next().key, next(rows).key] == ["a", "b"]
+    with pytest.raises(StopIteration):
+        rows.next()
+
+
 def test_a_repeated_call_of_an_agent_waits_for_the_loop_once(either, waits):
     cluster, name = either
     shop = cluster.agents.get(Shop, f"waits-{name}")
