@@ -11,10 +11,10 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from quorate.consistency.replica.definitions import check_store_name
+from quorate.consistency.replica.definitions import check_key, check_store_name
 from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.levels import default_level
-from quorate.consistency.store.options import Defaults
+from quorate.consistency.store.options import UPDATE_NAMES, Defaults, check_names
 from quorate.consistency.store.receipts import Entry, IssuedToken, NothingDeleted, Receipt
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
@@ -38,6 +38,8 @@ from quorate.hosts.client.transport import RemoteTransport
 
 Send = Callable[[float, bytes | None], Awaitable[tuple[Any, bytes]]]
 """(seconds left, the session's token) -> (the answer, its next token)"""
+_PROMOTE_NAMES = ("timeout", "session", "request_id", "retry")
+_OPTION_NAMES = {"promote": _PROMOTE_NAMES, "cas": ("version", *_PROMOTE_NAMES)}
 
 
 def receipt_of(answer: list[Any]) -> Receipt:
@@ -160,6 +162,9 @@ class RemoteStore(Store):
 
     async def _change(self, method: str, options: dict[str, Any], *args: Any) -> Receipt:
         refuse_if_replaced()
+        key = check_key(args[0])  # encoding a wrong argument could be slow, or hide the mistake
+        if options:
+            check_names(options, _OPTION_NAMES.get(method, UPDATE_NAMES), self._describe(key))
         write = writer_for(self._transport, options)
         return receipt_of(await self._call(write, "store.change", options, method, args))
 
@@ -195,17 +200,17 @@ class RemoteStore(Store):
     async def get(self, key: str, *, type: Any = None, default: Any = None, **options: Any) -> Any:
         if type is not None:
             return await super().get(key, type=type, default=default, **options)
-        found = await self._read_remote("get", {**options, "default": ()}, key)
+        found = await self._read_remote("get", {**options, "default": ()}, check_key(key))
         return default if found == () else found  # no stored value comes back as a tuple
 
     async def get_entry(self, key: str, **options: Any) -> Entry:
-        return await self._read_remote("get_entry", options, key)
+        return await self._read_remote("get_entry", options, check_key(key))
 
     async def siblings(self, key: str, **options: Any) -> list[Any]:
-        return await self._read_remote("siblings", options, key)
+        return await self._read_remote("siblings", options, check_key(key))
 
     async def read_crdt(self, key: str, kind: str, among: Among = None, **options: Any) -> Any:
-        return await self._read_remote("read_crdt", options, key, kind, among)
+        return await self._read_remote("read_crdt", options, check_key(key), kind, among)
 
     async def _keys_behind(
         self, prefix: str, after: str, limit: int, timeout: float | None

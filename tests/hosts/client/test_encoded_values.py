@@ -152,3 +152,38 @@ async def test_settings_that_lose_against_another_definition_stay_refused():
         assert await client.store("documents").get("key") == 1
         with pytest.raises(quorate.ConfigError):
             await loser.put("other", 3)
+
+
+def cycle():
+    value = []
+    value.append(value)
+    return value
+
+
+BAD_CALLS = {
+    "put": lambda store, bad: store.put(bad, 1),
+    "cas": lambda store, bad: store.cas(bad, 1, version=0),
+    "delete": lambda store, bad: store.delete(bad),
+    "promote": lambda store, bad: store.promote(bad),
+    "get": lambda store, bad: store.get(bad),
+    "get_entry": lambda store, bad: store.get_entry(bad),
+    "siblings": lambda store, bad: store.siblings(bad),
+    "read_crdt": lambda store, bad: store.read_crdt(bad, "pn_counter"),
+    "option of put": lambda store, bad: store.put("key", 1, expected=bad),
+    "option of delete": lambda store, bad: store.delete("key", expected=bad),
+}
+
+
+@pytest.mark.parametrize("bad", [cycle(), object(), "\ud800"], ids=["cycle", "object", "surrogate"])
+@scenario
+async def test_a_client_refuses_a_bad_key_or_option_as_a_host_does(bad):
+    async with connected() as (host, client):
+        for name, call in BAD_CALLS.items():
+            errors = []
+            for side in (host, client):
+                with pytest.raises(quorate.UsageError) as caught:
+                    await call(side.store("documents"), bad)
+                errors.append((type(caught.value), str(caught.value)))
+            assert errors[0] == errors[1], name
+        with pytest.raises(quorate.UsageError, match="no option 'expected'"):
+            await client.store("documents").cas("key", 1, version=0, expected=bad)
