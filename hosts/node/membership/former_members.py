@@ -15,7 +15,10 @@ from quorate.hosts.node.runtime.runtime import Runtime
 LEAVING: Final = "leaving/"
 """By host: the `ticket` of an unfinished leave, and whether an operator has `removed` the host."""
 REPLACED_BY: Final = "replaced-by/"
-"""By new host: the member that `Members.replace` has begun to remove for it."""
+"""By new host: the member that `Members.replace` has begun to remove for it.
+
+The record ends when the new host loses its vote, so a learner has one only in an open replacement.
+"""
 
 
 async def forget_host(runtime: Runtime, host_id: str, timeout_s: float, *, has_left: bool) -> None:

@@ -100,6 +100,9 @@ class Voters:
                 async with self._deciding():
                     if change := self._next_change():
                         await self._change(change)
+                        # Having voted ends a replacement, so this learner must not be preferred.
+                        if change.kind == "demote" and self.stored(key := REPLACED_BY + change.id):
+                            await KV(self._group, NAMESPACE).delete(key, timeout=STEP_TIMEOUT_S)
 
     def _next_change(self) -> Change | None:
         count, silent_s = self.rule

@@ -118,6 +118,33 @@ def test_the_vote_of_a_replaced_member_goes_to_its_successor(injected, monkeypat
     run(scenario())
 
 
+def test_a_successor_is_not_awaited_after_its_replacement_has_ended(monkeypatch):
+    is_caught_up = Membership.is_caught_up
+
+    async def scenario():
+        async with VirtualCluster.local(3) as cluster:
+            a = cluster.hosts["a"]
+            await a.transfer_leadership("a")
+            await cluster.restart("e", peers={}, join=True)
+            await a.members.replace("c", "e", "e:1")
+            await with_learner(cluster)
+            await cluster.kill("e")
+            await asyncio.sleep(8)
+            await cluster.restart("e", peers={}, join=True)
+            await (await cluster.restart("f", peers={}, join="a:1")).ready()
+            assert roles(a) == "abd/ef"
+            monkeypatch.setattr(  # the former successor answers, but lags
+                Membership,
+                "is_caught_up",
+                lambda self, peer: peer != "e" and is_caught_up(self, peer),
+            )
+            await cluster.kill("b")
+            await asyncio.sleep(8)
+            assert roles(a) == "adf/be"
+
+    run(scenario())
+
+
 def test_the_number_can_be_raised_and_turned_off():
     async def scenario():
         async with VirtualCluster.local(3) as cluster:
