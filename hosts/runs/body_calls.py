@@ -24,7 +24,6 @@ from quorate.core.group.fingerprints import first_write_wins
 from quorate.core.group.namespaces import INTERNAL_STORE, RESERVED_PREFIXES
 from quorate.core.system.tasks import shield
 from quorate.core.values import codec
-from quorate.core.values.typed.details import plain_value
 from quorate.hosts.agents.model.argument_checksum import checksum
 from quorate.hosts.agents.model.repeated_attempts import (
     Effect,
@@ -101,7 +100,7 @@ class BodyCalls(IdempotentAttempt):
         result = await self.scope.record(name, call, is_implicit=True)
         if is_new:
             release_soon(transport, id_)
-        return unpack(plain_value(result))
+        return unpack(result)
 
     def intercept(
         self, call: Callable[..., Any], args: tuple[Any, ...], options: Options
@@ -144,7 +143,7 @@ class BodyCalls(IdempotentAttempt):
                 return data if len(data) <= LISTING_BYTES_MAX else b""
             return b""
 
-        data = plain_value(await self.scope.record(name, call, is_implicit=True))
+        data = await self.scope.record(name, call, is_implicit=True)
         if fresh:
             return fresh[-1]
         return unpack(codec.decode_value(data)) if data else await read()

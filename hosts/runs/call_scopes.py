@@ -523,8 +523,13 @@ class BodyScope:
         sequencer.final_timeout = None  # the timeout has had an effect
         return True
 
-    async def record(self, name: str, work: Work, *, is_implicit: bool = False) -> Any:
-        """Do work as an internal step, and return its result as `decode_with_bytes` gives it."""
+    async def record(
+        self, name: str, work: Work, *, is_implicit: bool = False, keeps_bytes: bool = False
+    ) -> Any:
+        """Do work as an internal step, and return its plain result.
+
+        With `keeps_bytes`, the result can be a `DecodedValue`, which a `Reader` needs.
+        """
 
         async def call() -> Any:
             scope = current_scope()
@@ -535,7 +540,7 @@ class BodyScope:
         result = await self._body.step(name, step)
         if is_implicit and (row := self.rows.get(name)):
             self.matcher.result_bytes += size_of(row.value)
-        return result
+        return result if keeps_bytes else plain_value(result)
 
     async def start(self, name: str, child: Child) -> str:
         self._check_position(name, child.content, is_child=True)
@@ -552,7 +557,9 @@ class BodyScope:
     async def call(self, name: str, child: Child, work: Work | None = None) -> Any:
         self._check_position(name, child.content, is_child=True)
         try:
-            return await self.record(name, work or (lambda step: step.call(name, child)))
+            return await self.record(
+                name, work or (lambda step: step.call(name, child)), keeps_bytes=True
+            )
         except asyncio.CancelledError:
             if self.children is not None and not self._sequencer.outcome.done():
                 self._sequencer.final_timeout = None  # the timeout has had an effect
@@ -564,7 +571,7 @@ class BodyScope:
             step.started[id_] = self.started[id_]
             return step.result(id_)
 
-        return await self.record(self.name(_result_label(id_), ""), result)
+        return await self.record(self.name(_result_label(id_), ""), result, keeps_bytes=True)
 
     async def put(self, name: str, content: str, change: WriteKeywords, put: Put) -> str:
         self._check_position(name, content, is_child=False)
@@ -573,7 +580,7 @@ class BodyScope:
     async def job_result(self, id_: str, wait: Callable[[], Awaitable[Any]]) -> Any:
         """Record the result of a job, which its queue keeps only for a while."""
         name = self.name(_result_label(f"job {digest(id_):015x}"), "")
-        return plain_value(await self.record(name, lambda _: wait()))
+        return await self.record(name, lambda _: wait())
 
     def cancel_awaited(self, step: str) -> None:
         """Cancel the children that a step was awaiting when it timed out or was cancelled."""

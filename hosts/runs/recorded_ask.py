@@ -103,7 +103,9 @@ class RecordedAsk:
         """Return the recorded result."""
         is_implicit = self._is_implicit
         try:
-            recorded = await self._scope.record(self._name, self._answer, is_implicit=is_implicit)
+            recorded = await self._scope.record(
+                self._name, self._answer, is_implicit=is_implicit, keeps_bytes=True
+            )
         except asyncio.CancelledError:
             if is_implicit and self._sent and not self.future:  # a `proxy.ask` need not be awaited
                 self._sent.cancel()

@@ -6,6 +6,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.values.typed.details import plain_value
 from quorate.hosts.runs import call_scopes
 
 ROUTES = 11
@@ -50,8 +51,12 @@ class Collector(quorate.Agent):
 @pytest.mark.parametrize("value", [{"total": 2}, [1, 2]], ids=["dict", "list"])
 @pytest.mark.parametrize("has_bug", [False, True], ids=["plain", "injected-wrapper"])
 async def test_every_result_in_a_body_is_plain(value, has_bug, monkeypatch):
-    if has_bug:
-        monkeypatch.setattr(call_scopes, "plain_value", lambda value: value)
+    if has_bug:  # only the job's result stays wrapped, so that the body reaches its end
+        monkeypatch.setattr(
+            call_scopes,
+            "plain_value",
+            lambda result: result if plain_value(result) == value else plain_value(result),
+        )
     Collector.executions = asyncio.Queue()
     async with VirtualCluster.local(1) as cluster:
         host = cluster.hosts["a"]
