@@ -674,6 +674,10 @@ class Store(PublicApi, TypedKeys, Generic[V]):
 
     # --- internals --------------------------------------------------------------------------------
 
+    def _copy_from(self, store: Store) -> None:
+        """Initialise a subclass as a copy of another handle, which is a host's or a client's."""
+        vars(self).update(vars(store))
+
     def _current(self) -> StoreComponents:
         """Return the components. If the store was deleted, open it again as `host.store` would."""
         if self._core.is_deleted:

@@ -19,7 +19,7 @@ class TypedStore(Store[Any]):
     """A store that converts values to one type, and raises `WrongType` for any other value."""
 
     def __init__(self, untyped: Store, kind: type[Any]) -> None:
-        vars(self).update(vars(untyped))  # works for both a host's store and a client's
+        self._copy_from(untyped)
         self._kind = typed.check_type(kind)
         self._untyped = untyped
         self.events = self._untyped.events  # event log rows do not have the store's type

@@ -32,7 +32,7 @@ class _StoreForClient(Store):
     """The handle that serves a client. It leaves the decoding of a value to the client."""
 
     def __init__(self, store: Store) -> None:
-        vars(self).update(vars(store))
+        self._copy_from(store)
         # Only then were the client's settings compared with the cluster's definition.
         self._checked_core = self._core if self._parts.agreed else None
 
