@@ -58,15 +58,14 @@ def _open(call: Call, name: str, settings: dict[str, Any]) -> Store:
 
 
 async def _do(
-    call: Call, where: Where, method: str, args: list[Any], given: Options
+    call: Call, where: Where, method: str, args: list[Any], options: dict[str, Any]
 ) -> tuple[Any, bytes]:
     name, settings, token = where
-    function, options = getattr(_open(call, name, settings), method), dict(given)
+    function = getattr(_open(call, name, settings), method)
     past = None if token is None else call.host.session(token or None)
     if past is not None:
         await past.ready(call.left_s)
-        options["session"] = past
-    options["timeout"] = call.left_s
+        options.update(session=past, timeout=call.left_s)  # the wait has used some of the time
     try:
         return await function(*args, **options), b"" if past is None else past.token
     except TypeError:
@@ -80,7 +79,7 @@ async def _do(
 async def change(
     call: Call, id_: str | None, where: Where, method: Changes, args: list[Any], given: Options
 ) -> Any:
-    receipt, token = await _do(call, where, method, args, [*given, *call.change(id_).items()])
+    receipt, token = await _do(call, where, method, args, dict(given, **call.change(id_)))
     return fields_of(call, receipt), token
 
 
@@ -103,7 +102,7 @@ async def _exists(call: Call, store: str) -> bool:
 async def read(call: Call, where: Where, method: Reads, args: list[Any], given: Options) -> Any:
     if call.role == "read" and not await _exists(call, where[0]):  # Opening a store creates it.
         demand("application", call.role, f"there is no store {where[0]!r:.60}: creating it")
-    return await _do(call, where, method, args, given)
+    return await _do(call, where, method, args, dict(given, timeout=call.left_s))
 
 
 async def session(call: Call, token: bytes) -> tuple[None, bytes]:
