@@ -439,11 +439,13 @@ class ClusterLink:
         while True:
             replies = await connection.receive()
             self.revision = max(self.revision, connection.revision)
-            cuts = range(READS_AT_ONCE, len(replies) - READS_AT_ONCE // 2, READS_AT_ONCE)
-            calls = (self._open.get(reply.id) for reply in replies)
-            is_cut = cuts and not any(call.changes for call in calls if call)
+            cuts = ()
+            if len(replies) > READS_AT_ONCE and not any(
+                call.changes for reply in replies if (call := self._open.get(reply.id))
+            ):
+                cuts = range(READS_AT_ONCE, len(replies) - READS_AT_ONCE // 2, READS_AT_ONCE)
             for at, reply in enumerate(replies):
-                if is_cut and at in cuts:
+                if at in cuts:
                     await asyncio.sleep(0)  # the callers so far make their next calls
                     await asyncio.sleep(0)  # and those are sent
                 if (exchange := self._open.get(reply.id)) is not None:
