@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 from quorate.consistency.crdt.values import element_bytes
 from quorate.core.values import codec, typed
-from quorate.core.values.typed.details import DecodedValue, nested_parts, plain_value
+from quorate.core.values.typed.details import nested_parts, plain_value
 from quorate.hosts.runs.call_scopes import content_of
 
 MARK_BYTES = b"z\0\0\0\1a\xbb\0\0\0\0"
@@ -242,7 +242,7 @@ def test_a_field_that_the_reader_requires_is_set():
         scores: dict[str, int] = {}
 
     decoded = codec.decode_with_bytes(codec.encode_value(Address(), keeps_unset=True))
-    assert type(decoded) is DecodedValue
+    assert decoded.load_marks
     located = typed.read(decoded, Located, "it")
     assert (located.model_fields_set, located.area) == ({"city"}, 416.0)
 
