@@ -73,8 +73,7 @@ class Conversion:
         self.may_have_details = True
         if self._is_plain is None:  # this also bounds the rest of the walk
             value, depth_max = self._value, self._depth_max
-            check_size(value, depth_max)
-            self._is_plain = fits(value, depth_max, any_zone=True) or check_value(value, depth_max)
+            self._is_plain = check_size(value, depth_max) or check_value(value, depth_max)
         try:
             return part if self._is_plain else as_plain(part)
         except LimitExceeded:

@@ -192,7 +192,7 @@ def fits(
             elif kind is bytes:
                 size_bytes += len(item)
             elif kind is datetime and room and (item.tzinfo is UTC or any_zone):
-                if item.tzinfo is not UTC and (item.utcoffset() or _MINUTE).microseconds:
+                if item.tzinfo is not UTC and _has_fractional_offset(item):
                     return False
             else:
                 size_bytes += _own_bytes(item)
@@ -227,13 +227,14 @@ def _own_bytes(item: object) -> int:
     return len(str(item)) // 4 if type(item) is Decimal else 0
 
 
-def check_size(value: object, depth_max: int = VALUE_DEPTH_MAX) -> None:
+def check_size(value: object, depth_max: int = VALUE_DEPTH_MAX) -> bool:
     """Raise `LimitExceeded` if a value of any types is too large to convert and encode.
 
+    Returns whether the value is certainly valid and plain, as `fits` does with `any_zone`.
     The depth is exact only in `check_value`, because a root model adds no level once converted.
     """
     if fits(value, depth_max, any_zone=True):
-        return
+        return True
     budget = SizeBudget()
     level: list[Any] = [value]
     for _ in range(2 * depth_max + 1):
@@ -243,7 +244,7 @@ def check_size(value: object, depth_max: int = VALUE_DEPTH_MAX) -> None:
             budget.spend(len(parts), 0 if parts else _own_bytes(item))
             below += parts
         if not (level := below):
-            return
+            return False
     check_value(value, depth_max)  # it names the path, unless that leads through a model
     raise LimitExceeded(f"the value is nested deeper than {depth_max} levels, or contains itself")
 
@@ -401,7 +402,11 @@ def _children(item: object, path: str) -> list[tuple[object, str]]:
         if item.bit_length() > INT_BITS_MAX:
             raise LimitExceeded(f"{path} is an integer of more than {INT_BITS_MAX} bits")
     elif kind is datetime:
-        _check_time(cast("datetime", item), path)
+        if _has_fractional_offset(instant := cast("datetime", item)):
+            raise UsageError(
+                f"{path} is a datetime with the UTC offset {instant.utcoffset()}: the offset must "
+                "be whole seconds"
+            )
     elif kind is Decimal:
         _check_number(cast("Decimal", item), path)
     elif kind not in _LEVELS and not isinstance(item, bytes | bytearray | float):
@@ -413,12 +418,8 @@ def _children(item: object, path: str) -> list[tuple[object, str]]:
     return []
 
 
-def _check_time(item: datetime, path: str) -> None:
-    offset = item.utcoffset()
-    if offset and offset.microseconds:
-        raise UsageError(
-            f"{path} is a datetime with the UTC offset {offset}: the offset must be whole seconds"
-        )
+def _has_fractional_offset(item: datetime) -> bool:
+    return (item.utcoffset() or _MINUTE).microseconds > 0
 
 
 def _check_number(item: Decimal, path: str) -> None:
