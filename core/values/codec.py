@@ -220,7 +220,7 @@ def _encode_converted(value: object, depth_max: int, keeps_unset: bool) -> bytes
     except UsageError, UnicodeEncodeError:
         check_value(conversion.convert_inexact(value), depth_max)  # this names the invalid part
         raise
-    if not fits(plain, depth_max, any_zone=True):
+    if not (conversion.is_plain or fits(plain, depth_max, any_zone=True)):
         check_value(plain, depth_max)
     decode_value(data)
     return data
@@ -489,7 +489,8 @@ def _read_instant(value: Any, immutable: bool) -> datetime:
 
 
 def _read_datetime(value: Any, immutable: bool) -> datetime:
-    instant, (_, zone) = _read_instant(value, immutable), split_zone(value)
+    text, zone = split_zone(value)
+    instant = _read_instant(text, immutable)
     return in_zone(instant, zone) if zone else instant
 
 

@@ -24,14 +24,15 @@ class Conversion:
         self._value = value
         self._depth_max = depth_max
         self._budget = SizeBudget(VISITS_MAX)
-        self._is_plain: bool | None = None
+        self.is_plain: bool | None = None
+        """Whether the value is valid and needs no conversion, once all of it has been checked."""
         self.may_have_details = False
         self.is_exact = True
         """Whether the codec accepts the plain form, unless that has too many items."""
 
     def convert(self, part: Any, levels_left: int) -> Any:
         """Return the plain form of a part. Raises `UsageError`."""
-        if self._is_plain:
+        if self.is_plain:
             return part
         try:
             plain = self._exact_form(part, levels_left)
@@ -71,11 +72,11 @@ class Conversion:
         """Convert a part of any types. Raises `UsageError` with the path of an invalid part."""
         self.is_exact = False
         self.may_have_details = True
-        if self._is_plain is None:  # this also bounds the rest of the walk
+        if self.is_plain is None:  # this also bounds the rest of the walk
             value, depth_max = self._value, self._depth_max
-            self._is_plain = check_size(value, depth_max) or check_value(value, depth_max)
+            self.is_plain = check_size(value, depth_max) or check_value(value, depth_max)
         try:
-            return part if self._is_plain else as_plain(part)
+            return part if self.is_plain else as_plain(part)
         except LimitExceeded:
             raise
         except (TypeError, ValueError) as error:

@@ -292,9 +292,9 @@ def zone_name(item: datetime | time) -> str:
 
 def has_naive_time(plain: Any) -> bool:
     """Return whether a plain value has a naive datetime."""
-    kind = type(cast(object, plain))
+    kind: Any = type(plain)  # pyright: ignore[reportUnknownVariableType]
     if kind in (dict, list, tuple):
-        return any(map(has_naive_time, plain.items() if kind is dict else plain))
+        return any(map(has_naive_time, (*plain.values(), *plain) if kind is dict else plain))
     return kind is datetime and plain.utcoffset() is None
 
 

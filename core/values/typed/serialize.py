@@ -120,9 +120,10 @@ def _flatten_pydantic(value: object) -> object:
     allowed = Tolerance(flattened_fields=is_open, built=False)
     for serialise in _serialisers(value):
         try:
-            plain = flatten(serialise(), in_object=True)
-            if naive_forms and has_naive_time(plain):
+            dumped = serialise()
+            if naive_forms and has_naive_time(dumped):
                 continue
+            plain = flatten(dumped, in_object=True)
             if not (is_usual := is_plain(plain)):
                 check_value(plain)
             if (reason := difference(value, read_pydantic(kind, plain), allowed)) is not None:
