@@ -86,9 +86,9 @@ FENCED: Final = (
     *("jobs.put", "jobs.retry", "jobs.cancel", "jobs.purge"),
 )
 """Prefixes of the calls that carry their caller's fence, apart from `group.propose`."""
-RESULT_WAITS: Final = ("jobs.ended", "run.answer")
+RESULT_WAITS: Final = ("jobs.ended", "run.answer", "group.granted")
 RESULT_WAITS_RATIO: Final = 0.9
-"""Waits for results leave the rest of the host's room to the calls that may produce the results."""
+"""Waits for results and locks leave the rest of the host's room to the calls that end them."""
 
 
 def _takes_fence(name: str, args: tuple[Any, ...]) -> bool:

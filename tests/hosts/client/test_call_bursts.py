@@ -129,3 +129,18 @@ async def test_a_reply_that_has_waited_for_its_timeout_is_dropped(monkeypatch):
             handler.send(frames.ANSWER, request, bytes(20_000))
         kinds = [reply.kind for reply in await replies(handler, 3)]
         assert kinds == [frames.ANSWER, frames.DROPPED, frames.ANSWER]
+
+
+@pytest.mark.parametrize("slots", [1, 3])
+@scenario
+async def test_waiters_for_a_lock_leave_room_for_its_release(slots):
+    async with connected() as (_, client):
+        order = []
+
+        async def hold(number):
+            async with client.semaphore("door", slots, timeout=20):
+                await client.kv.put("holder", number)
+                order.append(number)
+
+        await asyncio.gather(*map(hold, range(40)))
+        assert sorted(order) == list(range(40))
