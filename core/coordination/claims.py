@@ -90,8 +90,6 @@ class Claims:
         """
         self.name = name
         self.gatherings: dict[tuple[str, int], LocalParties] = {}
-        self.last_sharers: dict[str, tuple[int, asyncio.Future[None]]] = {}
-        """By lock, the revision and the wait of the last local sharer to join the queue."""
         self.overflow = WeakValueDictionary[tuple[str, str], OverflowWaiters]()
         """By kind and name."""
         self.ttl_s = ttl_s
@@ -306,7 +304,7 @@ class Claim:
                 self._give_up()
                 await self._take(outcome, may_reuse=False)
                 return
-            revision, token, place = results.raise_for(answer, f"{self.kind} {self.name!r}")
+            _, token, place = results.raise_for(answer, f"{self.kind} {self.name!r}")
             outcome.may_be_applied = place >= 0
             if token or (place >= 0 and self._wait):
                 break
@@ -315,8 +313,6 @@ class Claim:
                 break
             if not await self._claims.wait_left(self.kind, self.name):
                 raise self._held_by(await self._others())
-        if not token and self._slots > 1:
-            token = await self._wait_behind_sharers(revision)
         self._token = token or await self._wait_in_line()
 
     async def _request(self, outcome: OutcomeTracker) -> results.Result:
@@ -370,20 +366,6 @@ class Claim:
         if self._owner not in found:
             raise self._held_by(list(found.values()))
         return found[self._owner].token
-
-    async def _wait_behind_sharers(self, revision: int) -> int:
-        """Wait for the local sharer ahead of this one, so that only the first watches the queue."""
-        last, own = self._claims.last_sharers, self._group.own_loop.create_future()
-        joined, ahead = last.get(self.name, (0, None))
-        last[self.name] = revision, own
-        try:
-            if ahead is not None and joined < revision:
-                await shield(ahead)
-            return await self._wait_in_line()
-        finally:
-            own.set_result(None)
-            if last.get(self.name) == (revision, own):
-                del last[self.name]
 
     async def _wait_in_line(self) -> int:
         assert self._lease is not None

@@ -119,9 +119,7 @@ class Group:
         self.last_led_term = 0
         self.failures = FailureLog(self.scheduler)
         self.deadlines = Deadlines(self.clock, self.scheduler)
-        self.subscriptions = Subscriptions(
-            self.own_loop.create_future, lambda: self.machine.revision
-        )
+        self.subscriptions = Subscriptions(self.own_loop.create_future, lambda: self.machine)
         self.history = SharedHistory()
         self.versions = CommandVersions(self)
         self.submitter = Submitter(

@@ -15,6 +15,7 @@ from itertools import chain
 from types import TracebackType
 from typing import Any, Final
 
+from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
 from quorate.core.machine.watches import Space
 from quorate.core.machine.write_batch import EVENT_FIELDS
@@ -99,13 +100,13 @@ class RecentChanges:
 
 
 class Subscriptions:
-    """The subscriptions of one host. `revision_now` returns the state's current revision."""
+    """The subscriptions of one host. `machine` returns its current state."""
 
     def __init__(
-        self, make_future: Callable[[], asyncio.Future[None]], revision_now: Callable[[], int]
+        self, make_future: Callable[[], asyncio.Future[None]], machine: Callable[[], Machine]
     ) -> None:
         self._make_future = make_future
-        self._revision_now = revision_now
+        self._machine = machine
         self._places: dict[Place, PrefixIndex[Subscription | RecentChanges]] = {}
         self._abandoned: list[RecentChanges] = []
         self._owners: dict[Owner, list[Subscription]] = {}
@@ -127,7 +128,7 @@ class Subscriptions:
         """Record which revisions change a prefix, for as long as `reader` exists."""
         self._remove_abandoned()
         self.tracked += 1
-        changes = RecentChanges((place, prefix), self._revision_now())
+        changes = RecentChanges((place, prefix), self._machine().revision)
         self._places.setdefault(place, PrefixIndex()).add(prefix, changes)
         # A finalizer can run in any thread, or during a dispatch, so it must not change the index.
         weakref.finalize(reader, self._abandoned.append, changes)
@@ -140,7 +141,7 @@ class Subscriptions:
             self._remove(changes, *changes.where)
 
     def of_owner(self, owner: Owner) -> Subscription:
-        """Subscribe to the events of `owner`'s claim on a lock or an election."""
+        """Subscribe to the changes of `owner`'s claim on a lock or an election."""
         one = self._begin(owner)
         self._owners.setdefault(owner, []).append(one)
         return one
@@ -148,7 +149,7 @@ class Subscriptions:
     def _begin(self, where: tuple[Place, str] | Owner) -> Subscription:
         one = Subscription(self, where, self._make_future())
         self.waiting += 1
-        self.revision = self._revision_now()
+        self.revision = self._machine().revision
         if self._stopped:
             one.wake()
         return one
@@ -177,6 +178,8 @@ class Subscriptions:
         places, owners = self._places, self._owners
         if self._abandoned:
             self._remove_abandoned()
+        if owners:
+            self._wake_sharers(events)
         if not self._may_concern_anybody(events):
             return
         for at in range(0, len(events), EVENT_FIELDS):
@@ -192,6 +195,15 @@ class Subscriptions:
                 event = Event(*flat)
                 for one in concerned:
                     one.take(event)
+
+    def _wake_sharers(self, events: list[Any]) -> None:
+        """Wake the claims that hold a lock beside the head of its queue. No event names them."""
+        changes = zip(events[1::EVENT_FIELDS], events[3::EVENT_FIELDS], strict=True)
+        for kind, name in dict.fromkeys(changes):
+            if kind in ("lock.released", "lock.left"):
+                for _, owner in self._machine().lock_holders(name):
+                    for one in self._owners.get(owner, ()):
+                        one.wake()
 
     def _may_concern_anybody(self, events: list[Any]) -> bool:
         """Look at each distinct place and owner once, because an entry has many events in few."""
@@ -211,7 +223,7 @@ class Subscriptions:
         for one in self._everyone():
             if isinstance(one, RecentChanges):
                 one.revisions.clear()
-                one.revisions.append(self._revision_now())
+                one.revisions.append(self._machine().revision)
             else:
                 one.end()
                 one.wake()

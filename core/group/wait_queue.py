@@ -8,7 +8,6 @@ from collections.abc import Callable
 from typing import Literal, NamedTuple, Protocol
 
 from quorate.core.group.watch import WatchSource
-from quorate.core.machine import locks
 from quorate.core.machine.records import ElectionRecord
 
 Kind = Literal["lock", "election"]
@@ -45,17 +44,8 @@ async def wait_granted(group: WatchSource, place: ClaimId, lease: ClaimLease | N
 
 
 async def _notification(group: WatchSource, place: ClaimId, lease: ClaimLease | None) -> None:
-    """Wait for an event on this claim, or for the loss of its lease. A client watches its own.
-
-    No event names a sharer that is granted along with the head of the queue, so sharers subscribe
-    to the whole lock.
-    """
-    waits, alone = group.subscriptions, locks.decode_owner(place.owner)[0] == 1
-    with (
-        waits.of_owner(place.owner)
-        if alone
-        else waits.under(place.kind, place.name) as notification
-    ):
+    """Wait for a change of this claim, or for the loss of its lease. A client watches its own."""
+    with group.subscriptions.of_owner(place.owner) as notification:
         if lease is None:
             return await notification.wait()
 

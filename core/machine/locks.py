@@ -8,7 +8,7 @@ lease.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Collection, Container, Iterable, Iterator
 from dataclasses import dataclass, field
 from struct import Struct
 from typing import Any, Final
@@ -40,7 +40,7 @@ _THREE: Final = b"\x83"
 class LockQueue:
     """A holder and its waiters. `token` is the revision at which the holder was granted."""
 
-    __slots__ = ("_encoded", "_leases", "_waiting", "holder", "token")
+    __slots__ = ("_encoded", "_holders", "_leases", "_waiting", "holder", "token")
 
     def __init__(self, token: int, holder: Claimant) -> None:
         self.token = token
@@ -49,6 +49,8 @@ class LockQueue:
         self._encoded: dict[Who, bytes] = {}
         self._leases: dict[int, int] = {}
         """How many wait on each lease."""
+        self._holders: dict[Who, None] = {}
+        """The result of `holders`, or empty if the queue has changed since."""
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -62,6 +64,12 @@ class LockQueue:
         """Yield the holder and then the waiters."""
         yield self.holder
         yield from self._waiting.values()
+
+    def holders(self) -> Collection[Who]:
+        """Return the holder, and then the waiters that share the lock with it."""
+        if not self._holders:
+            self._holders = {(held.lease, held.owner): None for held in holding(self.claimants())}
+        return self._holders
 
     def is_held_by(self, lease: int, owner: bytes) -> bool:
         return self.holder.lease == lease and self.holder.owner == owner
@@ -82,12 +90,14 @@ class LockQueue:
 
     def join(self, claimant: Claimant) -> None:
         """Add a waiter at the end of the queue."""
+        self._holders = {}
         who = (claimant.lease, claimant.owner)
         self._waiting[who], self._encoded[who] = claimant, codec.dumps(claimant)
         self._leases[claimant.lease] = self._leases.get(claimant.lease, 0) + 1
 
     def leave(self, lease: int, owner: bytes) -> Claimant:
         """Remove and return a waiter."""
+        self._holders = {}
         del self._encoded[lease, owner]
         left = self._leases[lease] - 1
         if left:
@@ -270,9 +280,7 @@ class LockTable:
             return
         staying: set[Who] = set()
         if self._is_revoked(lease):
-            staying = {
-                (lease, held.owner) for held in holding(line.claimants()) if held[0] == lease
-            }
+            staying = {who for who in line.holders() if who[0] == lease}
         if staying:
             self._attachments.attach(REVOKED + lease, self._attachment_kind, key)
         for waiter in line.leave_all(lease, but=staying):
@@ -336,7 +344,7 @@ class LockTable:
         line = self.get(name)
         if line is None:
             return None
-        if any(claimant[:2] == (lease, owner) for claimant in holding(line.claimants())):
+        if (lease, owner) in line.holders():
             return line.token
         return 0 if line.waits(lease, owner) else None
 

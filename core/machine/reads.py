@@ -5,7 +5,7 @@ Freshness is the caller's concern: `core/group` waits for a read point first.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from operator import itemgetter
 from typing import Any, Literal
 
@@ -26,7 +26,7 @@ from quorate.core.machine.large_values import chunk_keys
 from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.leases import Leases
 from quorate.core.machine.limits import KEY_BYTES_MAX, READ_RECORDS
-from quorate.core.machine.locks import LockQueue, LockTable
+from quorate.core.machine.locks import LockQueue, LockTable, Who
 from quorate.core.machine.names import Names
 from quorate.core.machine.records import (
     ElectionRecord,
@@ -221,6 +221,11 @@ class MachineReads(AgentReads):
         """Return, in order, the elections after `after` that have `prefix` and a leader."""
         start, stop = _span(prefix, after)
         return [_election(name, line) for name, line in self._elections.scan(start, stop, limit)]
+
+    def lock_holders(self, name: str) -> Iterable[Who]:
+        """Return the claims that hold a lock, in the order of its queue."""
+        line = self._locks.get(name)
+        return () if line is None else line.holders()
 
     def claim_token(
         self, kind: Literal["lock", "election"], name: str, lease: int, owner: bytes

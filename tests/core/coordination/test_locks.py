@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import quorate
+from quorate.core.group.subscriptions import Subscriptions
 from quorate.core.machine import commands, locks
 from tests.core.coordination.guards.hosts import cut_off, scenario
 from tests.hosts.runs.hosts import pause
@@ -75,7 +76,7 @@ async def test_a_semaphore_fills_its_slots_and_a_release_wakes_few(a, b, c):
         await asyncio.gather(*map(work, (a, b, c) * 30))
     assert (max(seen), len(seen), await names(a.lock("gpu"))) == (5, 90, [])
     assert len(looks) < 6 * 90
-    assert a.runtime.claims.last_sharers == {}
+    assert a.runtime.group.subscriptions.waiting == 0
 
 
 @scenario
@@ -150,6 +151,12 @@ def test_one_holder_too_many_is_found(test, monkeypatch):
     monkeypatch.setattr(locks, "holding", one_more)
     with pytest.raises(AssertionError):
         test()
+
+
+def test_a_reader_that_nobody_wakes_is_found(monkeypatch):
+    monkeypatch.setattr(Subscriptions, "_wake_sharers", lambda *_: None)
+    with pytest.raises(quorate.Timeout, match="not granted within 60"):
+        test_a_writer_that_gives_up_lets_the_readers_behind_it_in()
 
 
 @scenario

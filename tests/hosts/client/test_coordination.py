@@ -8,7 +8,8 @@ import pytest
 
 import quorate
 from quorate import Client
-from tests.hosts.client.cluster_support import SoldOut, connected, scenario
+from quorate.hosts.client.dial import Connection
+from tests.hosts.client.cluster_support import SoldOut, connected, scenario, until
 
 pytestmark = pytest.mark.processes
 
@@ -50,3 +51,17 @@ async def together(one: Client) -> None:
 async def test_a_client_does_what_a_host_does(exercise) -> None:
     async with connected() as (_, client):
         await exercise(client)
+
+
+@scenario
+async def test_readers_behind_a_writer_are_granted_without_a_round_trip_each(monkeypatch) -> None:
+    async with connected() as (host, client):
+        writer = host.lock("doc")
+        written = await writer.acquire()
+        readers = asyncio.gather(*(client.lock("doc", shared=True).acquire() for _ in range(100)))
+        await until(lambda: len(host.runtime.group.machine.lock("doc").waiters) == 100)
+        messages, send = [], Connection.send
+        monkeypatch.setattr(Connection, "send", lambda *call: messages.append(1) or send(*call))
+        await writer.release()
+        assert min(await readers) > written
+        assert len(messages) < 30
