@@ -23,6 +23,9 @@ Slice = tuple[str, list[Entry]]
 RECORD_OVERHEAD_BYTES = 120
 """Python's approximate memory overhead for one record."""
 
+SLICE_BYTES = 1 << 20
+"""A slice ends at this size. It is twice what Raft applies in one turn, so a flush keeps up."""
+
 ABSENT = object()
 
 _CHUNK_RECORDS_MAX = 2048
@@ -72,11 +75,17 @@ class Layer:
                 self.put(name, key, value)
 
     def slices(self, records_max: int) -> Iterator[Slice]:
-        """Yield all entries in sorted slices. One large sort would stall the event loop."""
+        """Yield all entries in sorted slices. One large sort or copy would stall the event loop."""
         for name, table in self.tables.items():
-            entries = iter(table.records.items())
-            while part := sorted(islice(entries, records_max)):
-                yield name, part
+            part, size_bytes = list[Entry](), 0
+            for entry in table.records.items():
+                part.append(entry)
+                size_bytes += len(entry[1] or b"")
+                if len(part) == records_max or size_bytes >= SLICE_BYTES:
+                    yield name, sorted(part)
+                    part, size_bytes = [], 0
+            if part:
+                yield name, sorted(part)
 
 
 def laid_over(upper: Iterator[Entry], lower: Iterator[Entry], *, reverse: bool) -> Iterator[Entry]:

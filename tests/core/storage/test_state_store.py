@@ -19,6 +19,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from quorate.chaos.virtual.storage.disk_model import CrashPolicy, DiskModel
 from quorate.chaos.virtual.storage.memory_engine import MemoryEngine
 from quorate.core.errors import LimitExceeded, Stopped, StorageFailed, StorageFull, UsageError
+from quorate.core.storage import state_store
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.state_store import StateStore
 from tests.core.storage.storage_tools import ThreadInbox, VirtualTime
@@ -321,6 +322,25 @@ def test_a_mark_put_with_the_writes_becomes_durable_with_them_and_not_alone() ->
         applied = int(left.get("names", b"applied") or b"0")
         assert len(left.scan("kv")) == applied
         assert applied in (0, 4, 8, 11)
+
+
+def test_a_flush_copies_large_values_a_few_in_each_turn(monkeypatch) -> None:
+    store, engine, _, time = memory_store()
+    records = {b"%03d" % number: bytes(300_000 if number % 2 else 1) for number in range(100)}
+    store.put_many("kv", records)
+    copied, put_all = [0], state_store.put_all
+
+    def count(writer, part):
+        copied[-1] += sum(len(value) for _, value in part[1])
+        put_all(writer, part)
+
+    monkeypatch.setattr(state_store, "put_all", count)
+    store.flush(lambda _: None)
+    while store.flushing:
+        copied.append(0)
+        time.step()
+    assert 1_000_000 < max(copied) < 1_400_000
+    assert dict(engine.scan("kv")) == records
 
 
 def test_closing_abandons_a_flush_that_has_slices_left() -> None:
