@@ -74,6 +74,9 @@ class Index:
         self.size_bytes += size_bytes
         grace_s = 0.0 if mine else self._grace_s
         heapq.heappush(self._due, (born_at + lifetime_s + grace_s, key, revision))
+        if len(self._due) > 2 * len(self._kept):
+            # Otherwise, a removed entry would stay here for its whole TTL, outside the limits.
+            self._due = sorted(due for due in self._due if self._has(*due[1:]))
         if self._is_crowded():
             at = now + grace_s
             self._crowded_at = at if self._crowded_at is None else min(at, self._crowded_at)
@@ -113,8 +116,7 @@ class Index:
         again_at = now + max(1.0, self._grace_s)
         while self._due and self._due[0][0] <= now and len(found) < limit:
             _, key, revision = heapq.heappop(self._due)
-            kept = self._kept.get(key)
-            if kept and kept.revision == revision:
+            if self._has(key, revision):
                 found.append((key, revision))
                 heapq.heappush(self._due, (again_at, key, revision))
         expired = len(found)
@@ -138,6 +140,9 @@ class Index:
                 entries -= 1
                 size_bytes -= kept.size_bytes
         return found
+
+    def _has(self, key: str, revision: int) -> bool:
+        return key in self._kept and self._kept[key].revision == revision
 
     def _is_crowded(self) -> bool:
         return len(self._kept) > self._entries_max or self.size_bytes > self._bytes_max

@@ -58,6 +58,17 @@ def test_the_least_recently_used_entry_is_evicted_first() -> None:
     assert index.take_due(0, 10) == ([("k1", 2)], 1)
 
 
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_the_index_forgets_removed_entries_before_their_ttl(is_replaced: bool) -> None:
+    index = make()
+    index.add("kept", 1, entry(), now=0, mine=True)
+    for revision in range(2, 1000):
+        index.remove(f"k{revision - 1}")
+        index.add("k" if is_replaced else f"k{revision}", revision, entry(), now=1, mine=True)
+    assert len(index._due) <= 2 * len(index) == 4
+    assert index.take_due(11, 10) == ([("kept", 1), ("k" if is_replaced else "k999", 999)], 0)
+
+
 def test_the_limit_of_bytes_holds_too() -> None:
     index = make(entries_max=100, bytes_max=100)
     for number in range(4):
