@@ -30,6 +30,7 @@ from quorate.core.system.tasks import cancel_and_wait
 
 LOAD_PAGE_RECORDS = 64
 SWEEP_BATCH_ENTRIES = 64
+"""A round of the sweep removes this many entries more than arrived during the round before."""
 
 
 Waiting = dict[asyncio.Future[Entry | None], int]
@@ -52,6 +53,8 @@ class CacheWatcher:
         self._tasks: list[asyncio.Task[None]] = []
         self._wake = asyncio.Event()
         self._ended: QuorateError | None = None
+        self._arrivals = 0
+        """The entries that were written since the sweep last woke or began a round."""
         self.opened_at_revision = 0
         """The watch delivers every write after this revision."""
         self.counts = dict.fromkeys(("expired", "evicted", "removed", "resynced"), 0)
@@ -132,6 +135,7 @@ class CacheWatcher:
         record = records.decode(event.value) if event.kind == "put" else None
         if mark == ENTRY_MARK:
             if isinstance(record, Entry):
+                self._arrivals += 1
                 self._add(key, event.revision, record, 0.0)
                 self._tell(key, record, event.revision)
             else:
@@ -193,9 +197,11 @@ class CacheWatcher:
                 await self._wake.wait()
             finally:
                 timer.cancel()
+            self._arrivals = 0
 
     async def _sweep_once(self, now: float) -> None:
-        found, evicted = self.index.take_due(now, SWEEP_BATCH_ENTRIES)
+        found, evicted = self.index.take_due(now, SWEEP_BATCH_ENTRIES + self._arrivals)
+        self._arrivals = 0
         done = await asyncio.gather(
             *(self.commands.drop(key, revision) for key, revision in found), return_exceptions=True
         )

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+from typing import Any
+
 import pytest
 
+from quorate.consistency.cache import cache_watcher
 from quorate.consistency.cache.index import Index
 from quorate.consistency.cache.records import (
     ComputeFailure,
@@ -182,3 +186,20 @@ async def test_an_old_entry_found_at_the_start_is_not_taken_for_new(cluster: Cac
     b = cluster.caches["b"].open("prices", ttl=10.0, sweep_grace_s=1000.0)
     assert await b.get("k", "none") == "none"
     assert await b.get_or_compute("k", Work("new")) == "new"
+
+
+async def test_eviction_keeps_pace_with_more_callers_than_a_batch(
+    cluster: CacheHosts, /, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cache_watcher, "SWEEP_BATCH_ENTRIES", 2)
+    cache, _, _ = cluster.open(entries_max=5)
+    callers = 20
+    sizes: list[Any] = []
+
+    async def miss(caller: int) -> None:
+        for number in range(20):
+            await cache.get_or_compute(f"{caller}.{number}", Work())
+            sizes.append(cache.statistics()["entries"])
+
+    await asyncio.gather(*map(miss, range(callers)))
+    assert max(sizes) <= 5 + 2 * callers
