@@ -83,16 +83,15 @@ class TopicService:
         await self._topics.declared.wait(until)
         await self._group.read_point("linearizable", max(0.0, until - now()))
         groups: dict[str, dict[str, Any]] = {}
-        wanted: SubjectIndex[tuple[str, int]] = SubjectIndex()
+        positions: dict[str, int] = {}
         async for key, (name, pattern, at, *_) in rows.scan(self._group, rows.GROUP, topic.name):
             groups[key] = {"name": name, "pattern": pattern, "waiting": 0, "taken": 0}
-            wanted.add(Pattern(pattern), (key, at))
+            positions[key] = at
         async for key, _ in rows.scan(self._group, rows.CLAIM, topic.name):
             if group := groups.get(rows.GROUP + key[1:].rpartition("*")[0]):
                 group["taken"] += 1
         log = await self._topics.logs.of(topic.name)
         machine = self._group.machine
-        first = min((at for _, at in wanted.all()), default=log.last)
         handlers = map(read_handler, rows.under(machine, rows.HANDLER, topic.name).values())
         info = {
             "name": topic.name,
@@ -106,12 +105,19 @@ class TopicService:
                 for one in handlers
             ],
         }
-        last = log.last
+        wanted: SubjectIndex[str] = SubjectIndex()
+        first = last = log.last
+        for key, group in groups.items():
+            if group["pattern"] == "*":  # the default, which needs no look at the subjects
+                group["waiting"] = len(log.entries) - log.count_to(positions[key])
+            else:
+                wanted.add(Pattern(group["pattern"]), key)
+                first = min(first, positions[key])
         page_entries = max(1, CHECK_ENTRIES // max(1, len(groups)))
         while first < last and (page := list(islice(log.after(first), page_entries))):
             for entry in page:
-                for key, at in wanted.of(entry.subject):
-                    groups[key]["waiting"] += at < entry.position
+                for key in wanted.of(entry.subject):
+                    groups[key]["waiting"] += positions[key] < entry.position
             first = page[-1].position
             await asyncio.sleep(0)
         return info

@@ -10,6 +10,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.topics import attempts, consumer_groups, group_index, rows
 from quorate.hosts.topics.background import BackgroundWork
 from quorate.hosts.topics.consumer_groups import GroupConsumer
+from quorate.hosts.topics.subject_index import SubjectIndex
 from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, publish, scenario, values
 from tests.scenarios import FAST, run_scenario
@@ -122,3 +123,18 @@ async def test_an_index_that_is_loaded_in_pages_finds_every_claim(cluster, a, b,
         await cluster.kill(c)
     with patch.object(group_index, "PAGE_ROWS", 2):
         assert sorted(await values(b.topic("t").watch(group="g"), 8)) == list(range(9))
+
+
+@scenario()
+async def test_info_does_not_match_the_backlog_of_a_group_that_takes_everything(cluster, a, b, c):
+    topic = a.topic("t")
+    await publish(topic, range(200), "old")
+    for watch in (topic.watch(group="all", after=0), topic.watch("new", group="some")):
+        await publish(topic, range(3), "new")
+        await anext(watch)
+        await watch.done()
+    await pause(1)
+    with counting(SubjectIndex, "of") as lookups:
+        groups = (await topic.info())["groups"]
+    assert {group["name"]: group["waiting"] for group in groups} == {"all": 205, "some": 5}
+    assert lookups.call_count == 5
