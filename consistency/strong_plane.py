@@ -6,7 +6,7 @@ allow stale reads. Values are opaque bytes here.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import Any, NamedTuple, NoReturn
 
@@ -172,10 +172,14 @@ class StrongPlane:
         tombstones = self._group.machine.tombstones
         return self.peek(store, key).version or tombstones.version_floor(STORE_PREFIX + store)
 
+    def catch_up(self, timeout_s: float) -> Awaitable[object]:
+        """Wait until `peek` shows every write that was acknowledged before this call."""
+        self.counts["reads"] += 1
+        return self._group.read_point("linearizable", timeout_s)
+
     async def read(self, store: str, key: str, timeout_s: float) -> StrongRecord:
         """Read the record linearizably."""
-        self.counts["reads"] += 1
-        await self._group.read_point("linearizable", timeout_s)
+        await self.catch_up(timeout_s)
         return self.peek(store, key)
 
     def keys(self, store: str, prefix: str, after: str, limit: int) -> list[str]:

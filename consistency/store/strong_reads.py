@@ -12,7 +12,6 @@ from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View, strong_view
-from quorate.consistency.strong_plane import StrongRecord
 from quorate.core.errors import QuorateError, UsageError
 
 ADOPTION_RATIO: Final = 0.5
@@ -38,14 +37,14 @@ class StrongReads:
                 "session or bounded(ms=)"
             )
         await core.refuse_without_majority(key, until)
-        record = await self._record(key, until)
+        await self._catch_up(until)
         if core.name not in self._plane.shadowed.warned_reads:
             if core.is_home(key):
                 self._warn_if_hidden(key, None)
             elif not self._is_looking and adoption.may_be_weak_elsewhere(core, key):
                 self._is_looking = True
                 self._plane.spawn(self._look_for_hidden_value(key), "look for a hidden value")
-        return strong_view(record)
+        return strong_view(core.record(key))
 
     async def latest(self, key: str, after: Past, until: float, *, needs_version: bool) -> View:
         """Read the newest write of any level, and adopt it if it is weak.
@@ -56,9 +55,9 @@ class StrongReads:
         await core.refuse_without_majority(key, until)
         ask = partial(adoption.owner_view, core, self._forward, key, until, after, is_required=True)
         if after.vector or adoption.may_be_weak_elsewhere(core, key):
-            _, remote = await asyncio.gather(self._record(key, until), ask())
+            _, remote = await asyncio.gather(self._catch_up(until), ask())
         else:
-            await self._record(key, until)
+            await self._catch_up(until)
             remote = await ask()  # an owner may have announced a weak write meanwhile
         record = core.record(key)
         if crdt := adoption.crdt_of(core, key, remote):
@@ -75,12 +74,11 @@ class StrongReads:
         assert newer.version is not None
         return newer._replace(version=newer.version._replace(seq=record.version))
 
-    async def _record(self, key: str, until: float) -> StrongRecord:
+    async def _catch_up(self, until: float) -> None:
         plane = self._plane
         started = plane.now()
-        record = await plane.strong.read(self._core.name, key, plane.left(until))
+        await plane.strong.catch_up(plane.left(until))
         plane.strong_fresh_at = max(plane.strong_fresh_at, started)
-        return record
 
     async def _look_for_hidden_value(self, key: str) -> None:
         with suppress(QuorateError):

@@ -132,7 +132,7 @@ class StrongWrites:
         remote = await self._owner_view(key, wanted.until, wanted.after, is_required=not version)
         if adoption.is_weak(remote or core.view(key)):
             # A stale record could make a delete look as if it changed nothing.
-            await plane.strong.read(core.name, key, plane.left(wanted.until))
+            await plane.strong.catch_up(plane.left(wanted.until))
             is_repeat = plane.group.once.is_done(thing_of(core.name, key), wanted.request_id)
             if not is_repeat and (newer := adoption.newer_write(core, key, remote)):
                 self._refuse_siblings(key, newer, "compared")

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from quorate import NotCommitted, Refused
+from quorate.consistency import strong_plane
 from quorate.consistency.strong_plane import ABSENT, StrongPlane
 from quorate.core.machine.ops import NO_VALUE
 from quorate.core.machine.results import failed
@@ -91,3 +93,11 @@ async def test_version_zero_means_that_there_is_nothing(harness: StoreCluster) -
     again = await create(b"3", floor=first.stamp)
     assert again.version == 3
     assert again.stamp > first.stamp
+
+
+async def test_a_strong_read_decodes_its_record_once(harness: StoreCluster) -> None:
+    store = harness.hosts[0].store(harness.name())
+    await store.put("k", 1)
+    with patch.object(strong_plane, "read_stamped", wraps=strong_plane.read_stamped) as decode:
+        assert await store.get("k") == 1
+    assert decode.call_count == 1
