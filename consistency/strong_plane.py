@@ -185,7 +185,8 @@ class StrongPlane:
     def keys(self, store: str, prefix: str, after: str, limit: int) -> list[str]:
         """List the existing keys that start with `prefix` and sort after `after`, in order."""
         start = after + "\0" if after else ""
-        rows = self._group.machine.kv_rows(prefix, STORE_PREFIX + store, start=start, step=256)
+        step = min(limit, 256)
+        rows = self._group.machine.kv_rows(prefix, STORE_PREFIX + store, start=start, step=step)
         return list(
             islice((row.key for row in rows if read_stamped(row.value)[1] is not None), limit)
         )

@@ -11,6 +11,7 @@ import pytest
 from quorate import NotCommitted, Refused
 from quorate.consistency import strong_plane
 from quorate.consistency.strong_plane import ABSENT, StrongPlane
+from quorate.core.machine import kv
 from quorate.core.machine.ops import NO_VALUE
 from quorate.core.machine.results import failed
 from tests.consistency.store.conftest import StoreCluster
@@ -101,3 +102,11 @@ async def test_a_strong_read_decodes_its_record_once(harness: StoreCluster) -> N
     with patch.object(strong_plane, "read_stamped", wraps=strong_plane.read_stamped) as decode:
         assert await store.get("k") == 1
     assert decode.call_count == 1
+
+
+async def test_a_short_listing_reads_only_its_own_rows(harness: StoreCluster) -> None:
+    strong, name = plane_of(harness)
+    await asyncio.gather(*(strong.put(name, f"k{n:03}", b"1", timeout_s=5) for n in range(300)))
+    with patch.object(kv, "record_of", wraps=kv.record_of) as read:
+        assert strong.keys(name, "", "k004", 2) == ["k005", "k006"]
+    assert read.call_count == 2
