@@ -39,22 +39,13 @@ class _Counter(DotStore[Entry]):
     copied_dots_max = math.inf  # a stored counter changes in place while it has forks
 
     def operate(self, op: str, args: list[Any], actor: int, seq: int, stamp: int) -> Self:
-        entries = self.dots.get(actor)
-        spans = self.context.spans.get(actor)
-        if entries is None or spans is None or op == "reset":
-            return super().operate(op, args, actor, seq, stamp)
-        first = max(entries)
-        last, total, floor_seq, floor = entries[first]
-        if len(spans) != 2 or last == floor_seq or seq <= spans[1] or op not in self.ops:
-            return self._operate_slowly(op, args, actor, seq, stamp)
-        # Fast path for the common increment. It is equivalent to `_operate_slowly`.
-        self.dots_needed(op, args)
-        entry = (seq, self._sum(op, args, total), floor_seq, floor)
-        entries[first] = entry
-        self.context.spans[actor] = (spans[0], seq)
-        delta = self.__class__()
-        delta.dots[actor] = {first: entry}
-        delta.context.spans[actor] = (first - 1, seq)
+        has_entry = actor in self.dots
+        delta = super().operate(op, args, actor, seq, stamp)
+        if has_entry and op != "reset":
+            # Outside a map, the actor's dots since an entry's first are all versions of the entry.
+            for first in delta.dots[actor]:
+                delta.context.add_interval(actor, first - 1, seq)
+                self.context.add_interval(actor, first - 1, seq)
         return delta
 
     def operate_briefly(self, op: str, args: list[Any], actor: int, seq: int) -> list[Any] | None:
@@ -145,14 +136,6 @@ class _Counter(DotStore[Entry]):
         spans_of[actor] = (own[0], high)
         return True
 
-    def _operate_slowly(self, op: str, args: list[Any], actor: int, seq: int, stamp: int) -> Self:
-        delta = super().operate(op, args, actor, seq, stamp)
-        # Outside a map, all dots of the actor since the entry's first are versions of the entry.
-        for first in delta.dots[actor]:
-            delta.context.add_interval(actor, first - 1, seq)
-            self.context.add_interval(actor, first - 1, seq)
-        return delta
-
     def _sum(self, op: str, args: list[Any], total: int) -> int:
         """`total` after `op`. Raises UsageError."""
         amount = args[0] if args else 1
@@ -196,25 +179,6 @@ class _Counter(DotStore[Entry]):
                 delta.context.add_interval(actor, last - 1, last)
             delta.dots[actor] = dict(entries)
 
-    def join_store(self, other: DotStore[Entry]) -> bool:
-        dots = self.dots
-        others = other.dots
-        changed = False
-        for actor, spans in other.context.spans.items():
-            held = dots.get(actor, {})
-            theirs = others.get(actor, {})
-            if held.keys() != theirs.keys():
-                for first in [at for at in held if at not in theirs and inside(spans, at)]:
-                    self.drop_dot(actor, first)
-                    changed = True
-            for first, entry in theirs.items():
-                if mine := held.get(first):
-                    changed = self.same_dot(actor, first, mine, entry) or changed
-                elif not self.context.contains(actor, first):
-                    self.put_dot(actor, first, entry)
-                    changed = True
-        return changed
-
     def version_of(self, payload: Entry) -> int | None:
         return payload[0]
 
@@ -225,10 +189,7 @@ class _Counter(DotStore[Entry]):
     def same_dot(self, actor: int, seq: int, mine: Entry, theirs: Entry) -> bool:
         if mine == theirs:
             return False
-        if theirs[0] > mine[0] and theirs[2] == mine[2] and theirs[3] == mine[3]:
-            joined = theirs
-        else:
-            joined = (*max(mine[:2], theirs[:2]), *max(mine[2:], theirs[2:]))
+        joined = (*max(mine[:2], theirs[:2]), *max(mine[2:], theirs[2:]))
         self.dots[actor][seq] = joined
         return joined != mine
 
