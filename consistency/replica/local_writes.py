@@ -192,7 +192,7 @@ class Writer:
         if self.space.is_limited and value is not None and not is_internal(store):
             self.space.charge(len(key) + size_bytes)
         held = self._store(store)
-        state = held.states.get(key) or held.load(key)
+        state = held.load(key)
         if state is None:
             if held.definition.resolver != "lww" and not self.merger.holds(held, key):
                 raise StaleReplica(
@@ -237,11 +237,7 @@ class Writer:
         if self.space.is_limited and op not in REMOVALS and not is_internal(store):
             self.space.charge(UPDATE_OVERHEAD_BYTES)
         held = self._store(store)
-        state = held.states.get(key) or held.load(key)
-        if state is None:
-            state = self.merger.new_crdt(kind)
-        if isinstance(state, RegisterState) or state.kind != kind:
-            raise _wrong_type(store, key, state, kind)
+        state = self._crdt(held, key, kind)
         if self.is_hidden(store, key) and op != "reset" and not state.is_dead:
             # Reads show a deleted key, so the operation must not bring the old content back.
             if self._together:  # `admit` did not count the reset
@@ -290,11 +286,7 @@ class Writer:
         check_key(key)
         self._check(key, 0)
         held = self._store(store)
-        state = held.states.get(key) or held.load(key)
-        if state is None:
-            state = self.merger.new_crdt(delta.kind)
-        if isinstance(state, RegisterState) or state.kind != delta.kind:
-            raise _wrong_type(store, key, state, delta.kind)
+        state = self._crdt(held, key, delta.kind)
         sent: Delta = delta
         if before := self._earlier(store, key, delta.kind):
             sent = _both(before[batches.FIRST], delta)
@@ -314,8 +306,7 @@ class Writer:
 
         Otherwise, an update of this kind with this `floor` succeeds in this loop iteration.
         """
-        held = self._store(store)
-        state = held.states.get(key) or held.load(key)  # it also validates the key
+        state = self._store(store).load(key)  # it also validates the key
         if state is not None:
             if state.kind == kind:
                 floor = max(floor, state.stamp)
@@ -350,6 +341,13 @@ class Writer:
         if (held := self.key_states.stores.get(store)) is None:
             raise UsageError(f"store {store!r} was deleted, or was never defined on this host")
         return held
+
+    def _crdt(self, held: StoreStates, key: str, kind: str) -> CrdtState:
+        """Return the key's CRDT, or a new one. Raises `WrongType`."""
+        state = held.load(key) or self.merger.new_crdt(kind)
+        if isinstance(state, RegisterState) or state.kind != kind:
+            raise _wrong_type(held.definition.name, key, state, kind)
+        return state
 
     def _earlier(self, store: str, key: str, kind: int | str) -> batches.Update | None:
         """Remove and return the key's row in the current batch, so that it can be superseded."""

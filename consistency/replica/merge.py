@@ -182,13 +182,13 @@ class StateMerger:
     def join_update(self, actor: int, update: batches.Update, group: int) -> None:
         """Merge an update. If it is unreadable, raise `UsageError` and change nothing."""
         name, key, kind, seq, stamp, first, second, deps, _ = update
-        held = self.key_states.stores.get(name) or self.key_states.store(name)
+        held = self.key_states.store(name)
         if kind == 0:
             entry = new_entry((actor, seq, stamp, second, deps))
             if not self._join_register(held, key, [entry], first, group):
                 self._tell_overwritten(held, key, [entry])
             return
-        state = held.states.get(key) or held.load(key)
+        state = held.load(key)
         if state is None and kind in BY_KIND:
             state = self.new_crdt(kind)
         if isinstance(state, CrdtState) and state.kind == kind:
@@ -256,7 +256,7 @@ class StateMerger:
         context: Vector,
         group: int,
     ) -> bool:
-        state = held.states.get(key) or held.load(key)
+        state = held.load(key)
         if state is None:
             state = self.new_register(held, key)
             if not state.context:
@@ -310,7 +310,7 @@ class StateMerger:
     # --- CRDTs ------------------------------------------------------------------------------------
 
     def _join_crdt(self, held: StoreStates, key: str, other: CrdtState, group: int) -> bool:
-        state = held.states.get(key) or held.load(key)
+        state = held.load(key)
         cut = self._floor(held, key)
         if state is None and not cut:
             state = other

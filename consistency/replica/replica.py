@@ -181,7 +181,7 @@ class StoreReplica(ReplicaComponents):
         held = self.key_states.stores.get(store)
         if held is None or not held.has_had_keys:
             return None
-        return held.states.get(key) or held.load(key)
+        return held.load(key)
 
     def keys(self, store: str, partition: int | None = None) -> Iterator[str]:
         """Every key here, tombstones included."""

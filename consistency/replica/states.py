@@ -86,18 +86,6 @@ class RegisterState:
         """Join with another state; True if anything changed."""
         mine = self.entries
         own = self.context
-        if len(entries) == 1 == len(mine):  # common case: the new entry overwrites the only one
-            old = mine[0]
-            new = entries[0]
-            if old.seq <= context.get(old.actor, 0) and own.get(new.actor, 0) < new.seq:
-                self.entries = entries
-                self.context = joined(own, context)
-                return True
-        return self._merge_all(entries, context)
-
-    def _merge_all(self, entries: list[RegisterEntry], context: Vector) -> bool:
-        mine = self.entries
-        own = self.context
         kept = [
             entry
             for entry in mine
