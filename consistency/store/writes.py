@@ -305,14 +305,15 @@ class Writes:
             write = await attempt(
                 wanted._replace(until=share, has_timeout=True) if degraded else wanted
             )
-            return self._strong_receipt(wanted, write)
+            return self.receipt_of(wanted, write)
         except CUT_OFF as error:
             # A group that is only busy is no reason to weaken an update.
             if not degraded or error.outcome != "not_applied" or isinstance(error, OverloadTimeout):
                 raise
         return await fallback(wanted)
 
-    def _strong_receipt(self, wanted: UpdateRequest, write: StrongWrite) -> Receipt:
+    def receipt_of(self, wanted: UpdateRequest, write: StrongWrite) -> Receipt:
+        """Record a strong write in the request's session, and return its receipt."""
         if wanted.session is not None:
             wanted.session.saw({}, write.index, write.stamp)
         return (Receipt if write.is_change else NothingDeleted)(
@@ -336,12 +337,12 @@ class Writes:
         await core.refuse_cut_off(wanted.on_partition, key, wanted.until)
         await core.refuse_without_majority(key, wanted.until)
         write = await self._group.cas(key, value, version, wanted)
-        return self._strong_receipt(wanted, write)
+        return self.receipt_of(wanted, write)
 
     async def promote(self, key: str, wanted: UpdateRequest) -> Receipt:
         """Write strongly what a local read shows, unless the group has something newer."""
         await self._core.refuse_without_majority(key, wanted.until)
-        return self._strong_receipt(wanted, await self._group.promote(key, wanted))
+        return self.receipt_of(wanted, await self._group.promote(key, wanted))
 
     # --- CRDTs ------------------------------------------------------------------------------------
 

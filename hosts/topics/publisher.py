@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Iterator
 from functools import cached_property, partial
 from typing import Any, Final
 
-from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store import options as store_options
 from quorate.consistency.store.keyspace import UpdateRequest
 from quorate.consistency.store.receipts import Receipt, Version, new_receipt, new_version
@@ -19,6 +18,7 @@ from quorate.consistency.store.session_repair import check_session, needs_check
 from quorate.consistency.store.store import StoreComponents
 from quorate.consistency.store.stores import REPLICAS_MAX_HOSTS
 from quorate.consistency.store.writes import wait_for_actor
+from quorate.consistency.strong_plane import StrongWrite
 from quorate.core.errors import NoQuorum, OutcomeUnknown, UsageError
 from quorate.core.group.batching import Batcher, BatchLimits
 from quorate.core.group.signals import Signal
@@ -247,7 +247,6 @@ class Publisher:
     async def _when_placed(self, row: Row, request: UpdateRequest) -> Receipt:
         """Wait until a message that was published without the group has its position in it."""
         core = self._store.core
-        group = self._group
         plane = core.plane
         store_options.refuse_local_options(core.what(row.topic), request)
         first = await self._here(row, request)
@@ -257,7 +256,8 @@ class Publisher:
                 f"{core.what(row.topic)}: message {row.id!r} was published before at a weaker "
                 "level and had not reached a majority by the deadline; retry with the same ID"
             )
-        return self._strong_receipt(request, first.version, group.term, plane.strong.applied_index)
+        write = StrongWrite(self._group.term, plane.strong.applied_index, 0, 0)
+        return self._store.writes.receipt_of(request, write)._replace(version=first.version)
 
     def _open_turn(self) -> Turn | None:
         """Return the caller's turn if it is in this cluster and can still take messages."""
@@ -312,15 +312,5 @@ class Publisher:
             _thing_of(row), command, size_of(row), left_s, request_id, intent=request.intent
         )
         results.raise_for(answer, core.what(row.topic))
-        return self._strong_receipt(request, Version(GROUP, answer[0] * rows.SLOTS, 0), term, index)
-
-    def _strong_receipt(
-        self, request: UpdateRequest, version: Version, term: int, index: int
-    ) -> Receipt:
-        plane = self._store.core.plane
-        if request.session is not None:
-            request.session.saw({}, index, 0)
-        held = plane.context.strong_holders(index)
-        return Receipt(
-            "strong", "strong", version, term, index, held, True, plane.epoch, plane.keyring
-        )
+        write = StrongWrite(term, index, answer[0] * rows.SLOTS, 0)
+        return self._store.writes.receipt_of(request, write)
