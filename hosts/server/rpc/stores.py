@@ -11,6 +11,7 @@ from typing import Any, Final, Literal
 
 from quorate.consistency.store.options import check_names
 from quorate.consistency.store.receipts import Receipt
+from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
 from quorate.core.errors import Unavailable, UsageError
 from quorate.core.structures.dicts import drop_oldest
@@ -62,9 +63,8 @@ async def _do(
 ) -> tuple[Any, bytes]:
     name, settings, token = where
     function = getattr(_open(call, name, settings), method)
-    past = None if token is None else call.host.session(token or None)
+    past = None if token is None else await session_of(call, token)
     if past is not None:
-        await past.ready(call.left_s)
         options.update(session=past, timeout=call.left_s)  # the wait has used some of the time
     try:
         return await function(*args, **options), b"" if past is None else past.token
@@ -105,7 +105,12 @@ async def read(call: Call, where: Where, method: Reads, args: list[Any], given: 
     return await _do(call, where, method, args, dict(given, timeout=call.left_s))
 
 
-async def session(call: Call, token: bytes) -> tuple[None, bytes]:
+async def session_of(call: Call, token: bytes) -> Session:
+    """Continue the session of a token, or start one if the token is empty."""
     past = call.host.session(token or None)
     await past.ready(call.left_s)
-    return None, past.token
+    return past
+
+
+async def session(call: Call, token: bytes) -> tuple[None, bytes]:
+    return None, (await session_of(call, token)).token

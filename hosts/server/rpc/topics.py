@@ -11,7 +11,7 @@ from quorate.core.telemetry import tracing
 from quorate.core.values.typed.details import EncodedValue
 from quorate.hosts.server.rpc.call import Call
 from quorate.hosts.server.rpc.group import CURSOR_S
-from quorate.hosts.server.rpc.stores import fields_of
+from quorate.hosts.server.rpc.stores import fields_of, session_of
 from quorate.hosts.settings.roles import demand
 from quorate.hosts.topics.remote_groups import ConsumerGroupId, State
 from quorate.hosts.topics.topic import Topic, check_options
@@ -33,9 +33,7 @@ async def publish(
 ) -> Any:
     check_names(how, ("consistency", "wait_for", "durable"), f"topic {where[0]!r:.60}")
     subject, data, carried = sent
-    past = None if token is None else call.host.session(token or None)
-    if past is not None:
-        await past.ready(call.left_s)
+    past = None if token is None else await session_of(call, token)
     options: Any = {**how, **call.change(id_), "session": past}
     with tracing.resumed(carried, ""):
         receipt = await _topic(call, where).publish(subject, EncodedValue(data), **options)
