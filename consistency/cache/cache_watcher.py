@@ -26,7 +26,7 @@ from quorate.core.errors import Compacted, QuorateError, Stopped
 from quorate.core.group.group import Group
 from quorate.core.group.watch import Event, Watch
 from quorate.core.system.clock import NO_TIMER
-from quorate.core.system.tasks import cancel_and_wait
+from quorate.core.system.tasks import cancel_and_wait, settle
 
 LOAD_PAGE_RECORDS = 64
 SWEEP_BATCH_ENTRIES = 64
@@ -215,8 +215,7 @@ class CacheWatcher:
         self._ended = error
         for waiting in self._waiting.values():
             for waiter in waiting:
-                if not waiter.done():
-                    waiter.set_exception(error)
+                settle(waiter, error)
 
     async def close(self) -> None:
         """Stop watching. Waiting callers get `Stopped`."""

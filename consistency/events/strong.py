@@ -27,7 +27,7 @@ from quorate.core.errors import LimitExceeded, QuorateError, Stopped, Timeout
 from quorate.core.group.subscriptions import Subscription
 from quorate.core.machine import commands, limits, results
 from quorate.core.system.fence import Fence, batch_key, current_fence, fenced_by
-from quorate.core.system.tasks import cancel_and_wait, resolve
+from quorate.core.system.tasks import cancel_and_wait, resolve, settle
 from quorate.core.values import codec
 
 BATCH_EVENTS_MAX = 60
@@ -242,5 +242,4 @@ class StrongStrand:
 
 def _end(batch: list[_PendingAppend], error: QuorateError) -> None:
     for one in batch:
-        if not one.done.done():
-            one.done.set_exception(error)
+        settle(one.done, error)

@@ -51,9 +51,7 @@ class DurableQueue:
     def on_durable(self, seq: int) -> None:
         queue = self._queue
         while queue and queue[0][0] <= seq:
-            future = queue.popleft()[1]
-            if not future.done():
-                future.set_result(None)
+            resolve(queue.popleft()[1])
         if not queue:
             self._earliest = NEVER
 

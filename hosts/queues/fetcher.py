@@ -22,7 +22,7 @@ from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import DECLINED_MAX_S, Verb
 from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS
-from quorate.core.system.tasks import resolve, start_task
+from quorate.core.system.tasks import resolve, settle, start_task
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.crash_isolation import Isolation, IsolationSlot
 from quorate.hosts.queues.worker_messages import CALL_S, Report, Source, Turn, View, size_of
@@ -171,8 +171,7 @@ class JobFetcher:
 
     def _fail(self, error: Exception) -> None:
         for waiter in self._waiting:
-            if not waiter.done():
-                waiter.set_exception(error)
+            settle(waiter, error)
 
     def _end(self, _: object = None) -> None:
         if self._has_ended:

@@ -20,6 +20,7 @@ from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.queue import TURN_S, Waiter
 from quorate.core.structures.dicts import drop_oldest
 from quorate.core.system.clock import NO_TIMER, Timer
+from quorate.core.system.tasks import settle
 from quorate.core.wire.relay import RELAY
 from quorate.hosts.queues.worker_messages import Report, Turn, View
 from quorate.hosts.queues.writes import Writes
@@ -203,6 +204,5 @@ class Waits:
         """End all waits. The group must stop in the same iteration of the event loop."""
         for turns in self._turns.values():
             for turn in turns:
-                if not turn.future.done():
-                    turn.future.set_exception(failure or Stopped("the host is stopped or stopping"))
+                settle(turn.future, failure or Stopped("the host is stopped or stopping"))
         self.on_everything_changed()
