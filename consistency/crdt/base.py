@@ -137,11 +137,7 @@ class Crdt(ABC):
 
     def wire(self) -> list[Any]:
         """Return `[code, context, body]`. Equal sets of updates give equal bytes."""
-        spans = self.context.spans
-        if len(spans) == 1:
-            names = dict.fromkeys(spans, 0)
-        else:
-            names = {actor: at for at, actor in enumerate(sorted(spans))}
+        names = {actor: at for at, actor in enumerate(self.context.actors())}
         return [self.code, self.context.wire(), self.body(names)]
 
     def essence(self) -> list[Any]:

@@ -211,12 +211,12 @@ class _Counter(DotStore[Entry]):
         out: list[Any] = []
         dots = self.dots
         spans_of = self.context.spans
-        for actor in sorted(dots) if len(dots) > 1 else dots:
+        for actor in sorted(dots):
             held = dots[actor]
             spans = spans_of[actor]
             low = spans[0] + 1
             high = spans[-1]
-            for first in sorted(held) if len(held) > 1 else held:
+            for first in sorted(held):
                 last, total, floor_seq, floor = held[first]
                 if alive and last == floor_seq:
                     continue

@@ -122,10 +122,9 @@ class RegisterState:
         return [REGISTER, self._rows(), flat(self.context)]
 
     def _rows(self) -> list[Any]:
-        entries = self.entries
         return [
             [e.actor, e.seq, e.stamp, e.value, None if e.deps is None else flat(e.deps)]
-            for e in (sorted(entries) if len(entries) > 1 else entries)
+            for e in sorted(self.entries)
         ]
 
     def encode(self) -> tuple[bytes, bytes]:
