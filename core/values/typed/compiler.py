@@ -15,6 +15,7 @@ from msgspec import inspect as shapes
 
 from quorate.core.values.typed import deserialize
 from quorate.core.values.typed.deserialize import Read
+from quorate.core.values.typed.exact_types import class_check
 from quorate.core.values.typed.round_trip import ATOMS
 from quorate.core.values.typed.type_hints import (
     Hint,
@@ -28,6 +29,7 @@ from quorate.core.values.typed.type_hints import (
 )
 from quorate.core.values.typed.zones import with_zoned_times
 from quorate.core.values.value_checks import (
+    VALUE_DEPTH_MAX,
     is_pydantic,
 )
 
@@ -221,7 +223,8 @@ class Compiler:
 
     def _named_tuple(self, kind: Any, hints: dict[str, Hint]) -> Read:
         items = [self.compile(hints.get(name, Hint(Any, Scope()))) for name in kind._fields]
-        return deserialize.row(kind, items, len(items) - len(kind._field_defaults))
+        read = deserialize.row(kind, items, len(items) - len(kind._field_defaults))
+        return deserialize.native_first(kind, read) if class_check(kind, VALUE_DEPTH_MAX) else read
 
     def _dataclass(self, kind: Any, hints: dict[str, Hint]) -> Read:
         items = {one.name: self.compile(hints[one.name]) for one in dataclasses.fields(kind)}

@@ -91,6 +91,18 @@ def native(annotation: Any) -> Read:
     return read
 
 
+def native_first(kind: Any, general: Read) -> Read:
+    """Leave a class to msgspec, and the values that it refuses to `general`, which says why."""
+    compiled = native(kind)
+
+    def read(value: Any, memo: Memo) -> Any:
+        with suppress(Mismatch):
+            return compiled(value, memo)
+        return general(value, memo)
+
+    return read
+
+
 def pydantic(kind: Any) -> Read:
     """Leave the value to Pydantic."""
 
@@ -187,7 +199,6 @@ def dataclass(kind: Any, items: Mapping[str, Read], init_only: Sequence[str]) ->
     optional = [one for one in fields if (one.default, one.default_factory) != (missing, missing)]
     required = [one.name for one in fields if one.init and one not in optional]
     derived = [one.name for one in fields if not one.init]
-    compiled = native(kind) if class_check(kind) and not init_only else None
 
     def build(given: dict[str, Any]) -> Any:
         made = kind.__new__(kind)
@@ -204,16 +215,13 @@ def dataclass(kind: Any, items: Mapping[str, Read], init_only: Sequence[str]) ->
         return made
 
     def read(value: Any, memo: Memo) -> Any:
-        if compiled is not None:
-            with suppress(Mismatch):  # the code below words the error
-                return compiled(value, memo)
         given = _fields(value, memo, items, required)
         try:
             return build(given)
         except Exception as error:  # `__post_init__` is the program's own code
             raise Mismatch(f"{kind.__name__} cannot be rebuilt: {error}") from error
 
-    return read
+    return native_first(kind, read) if class_check(kind) and not init_only else read
 
 
 def pydantic_dataclass(kind: Any, by_fields: Read) -> Read:

@@ -117,6 +117,17 @@ def _compile_parts(
         return lambda column, budget: (
             budget.spend(sum(map(len, column))) and items(list(chain.from_iterable(column)), budget)
         )
+    if kind is tuple and arguments:
+        return _compile_row([Hint(item, hint.scope) for item in arguments], outer, levels_left)
+    if "_field_defaults" in vars(kind):  # a subclass of a named tuple may have its own `__new__`
+        if outer == () and levels_left is None:
+            raise TypeError("msgspec would sort its dicts, which keep their order outside objects")
+        outer = outer or ()
+        if kind in outer or any(map(is_model, outer)):
+            raise TypeError("the named tuple is recursive, or Pydantic builds it")
+        hints = class_hints(kind, {})
+        row = [hints[name] for name in hint.annotation._fields]
+        return _compile_row(row, (*outer, kind), levels_left)
     if kind is dict and arguments[0] in (str, int):
         keys, items = (_compile(hint.argument(at), outer, levels_left) for at in (0, 1))
         return lambda rows, budget: (
@@ -163,6 +174,18 @@ def _compile_parts(
     if is_validated:
         return lambda column, budget: check_objects(column, budget) and revalidate(column)
     return check_objects
+
+
+def _compile_row(
+    hints: list[Hint], outer: tuple[type[Any], ...] | None, levels_left: int | None
+) -> Check:
+    """Compile the items of a tuple of fixed length."""
+    checks = [_compile(hint, outer, levels_left) for hint in hints]
+    return lambda rows, budget: (
+        budget.spend(len(rows) * len(checks))
+        and {len(checks)}.issuperset(map(len, rows))
+        and all(check(list(map(itemgetter(at), rows)), budget) for at, check in enumerate(checks))
+    )
 
 
 def _is_class_value(kind: Any, name: str) -> bool:

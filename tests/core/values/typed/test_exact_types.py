@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum, IntEnum, IntFlag
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple
 from uuid import UUID
 
 import pydantic
@@ -20,7 +20,7 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, PlainSer
 from quorate.core.errors import UsageError
 from quorate.core.values import codec, conversion, typed, value_checks
 from quorate.core.values.conversion import Conversion
-from quorate.core.values.typed import deserialize, exact_types
+from quorate.core.values.typed import compiler, deserialize, exact_types
 from tests.amounts import amount
 
 pytestmark = pytest.mark.filterwarnings("ignore")
@@ -88,6 +88,14 @@ class Doubled(BaseModel):
         return plain
 
 
+def named_tuple(kind):
+    class Row(NamedTuple):
+        z: kind
+        a: int
+
+    return Row
+
+
 def typed_value(rng, depth):
     """Return an annotation, and a value that usually fits it."""
 
@@ -98,17 +106,23 @@ def typed_value(rng, depth):
         kind, values = rng.choice(LEAVES)
         return kind, rarely(STRAYS, rng.choice(values))
     kind, value = typed_value(rng, depth - 1)
-    shape = rng.choice(["container", "dataclass", "model"])
+    shape = rng.choice(["container", "dataclass", "model", "named tuple"])
     if shape == "container":
         other = rarely(STRAYS, value)
         return rng.choice(
             [
                 (list[kind], [value, other]),
                 (tuple[kind, ...], (value, other)),
+                (tuple[kind, int], rarely([(value,), (value, 1, 1), [value, 1]], (other, 1))),
                 (dict[str, kind], dict(zip(rng.sample("az", 2), (value, other), strict=True))),
                 (kind | None, rarely([None], value)),
             ]
         )
+    if shape == "named tuple":
+        cls = named_tuple(kind)
+        sub = type("Sub", (cls,), {"__new__": lambda sub, z, a: cls.__new__(sub, z, a + 1)})
+        row = rarely([sub(value, 1), (value, 1), cls(value, "1")], cls(value, 1))
+        return rarely([sub], cls), row
     if shape == "dataclass":
         hooks = rarely([{"__post_init__": lambda self: setattr(self, "_a", self._a + 1)}], {})
         fields, slots = [("z", kind), ("_a", int)], rng.random() < 0.5
@@ -130,6 +144,7 @@ def general_path():
         patch.setattr(Conversion, "convert", lambda self, part, _: self.convert_inexact(part))
         patch.setattr(typed, "exact_check", lambda _: None)
         patch.setattr(deserialize, "class_check", lambda _: None)
+        patch.setattr(compiler, "class_check", lambda *_: None)
         patch.setattr(typed, "_reader_of_type", typed._cached_reader.__wrapped__)
         yield
 
@@ -222,6 +237,43 @@ def test_exact_values_take_few_calls(is_model):
         general_calls = count_calls()
     assert count_calls() < general_calls / 8
     assert read_back(list[kind], lines) == lines
+
+
+class Point(NamedTuple):
+    x: float
+    label: str = ""
+
+
+@dataclasses.dataclass
+class Trip:
+    start: tuple[float, float]
+
+
+@pytest.mark.parametrize("item", [Point(0.5, "a"), Trip((0.5, 1.5))], ids=["named", "in a field"])
+def test_tuples_of_fixed_length_take_few_calls(item):
+    items, kind = [item] * 500, list[type(item)]
+
+    def count_calls():
+        with cProfile.Profile() as profile:
+            typed.check(items, kind, "it")
+            codec.encode_value(items)
+        return pstats.Stats(profile).total_calls
+
+    with general_path():
+        general_calls = count_calls()
+    assert count_calls() < general_calls / 8
+    assert read_back(kind, items) == items
+
+
+@pytest.mark.parametrize("plain", [[1], [0.5, "a"], [], [0.5, "a", 1], ["a"], {"x": 0.5}, None])
+def test_both_paths_read_a_named_tuple_alike(plain):
+    assert_paths_agree(Point, plain)
+
+
+@pytest.mark.parametrize("kind", [Any, dict[str, int]])
+def test_a_dict_in_a_named_tuple_is_not_sorted(kind):
+    row = named_tuple(kind)({"b": 1, "a": 2}, 1)
+    assert codec.encode_value(row) == codec.encode_value(list(row))
 
 
 class Stock(BaseModel):
