@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from pydantic_ai import ApprovalRequired, RunContext
+from pydantic_ai import ApprovalRequired, DeferredToolRequests, DeferredToolResults, RunContext
 from pydantic_ai.capabilities import AbstractCapability
 from pydantic_ai.models import ModelRequestContext, ModelRequestParameters
 from pydantic_ai.native_tools import MCPServerTool
@@ -30,9 +30,13 @@ MARK: Final = "quorate.ask_first"
 
 
 class AskFirst(AbstractCapability[Any]):
-    """The `Gate` of one answer, and the capability that validates the names in `ask_first`."""
+    """The `Gate` of one answer, and the capability that validates `ask_first` and gets approvals.
 
-    def __init__(self, chat: str, names: Sequence[str]) -> None:
+    `approve(ctx, requests)` decides on the calls that need approval.
+    """
+
+    def __init__(self, chat: str, names: Sequence[str], approve: Callable[..., Any]) -> None:
+        self._approve = approve
         self._chat = chat
         self._names = names
         self._known: set[str] = set()
@@ -75,6 +79,12 @@ class AskFirst(AbstractCapability[Any]):
         # A `prepare` function may have renamed the tool within its toolset.
         names = (name, getattr(tool, "original_name", None))
         return next((one for one in names if one in self._names), None)
+
+    async def handle_deferred_tool_calls(
+        self, ctx: RunContext[Any], *, requests: DeferredToolRequests
+    ) -> DeferredToolResults:
+        # For its own `HandleDeferredToolCalls`, the library would build a schema in every answer.
+        return await self._approve(ctx, requests)
 
     async def before_model_request(
         self, ctx: RunContext[Any], request_context: ModelRequestContext

@@ -236,8 +236,9 @@ class Chat(Agent):
         if changed != before:
             replace(self._activation.spec, args={**self.args, **changed}).encoded()  # for `fork`
             new = settings_of(self, changed)
-            agent = await agent_of(self, self._services, new, self._approved, ())
-            AskFirst(self.name, new.ask_first).check_early(new.tools, agent.toolsets)
+            agent = await agent_of(self, self._services, new, ())
+            gate = AskFirst(self.name, new.ask_first, self._approved)
+            gate.check_early(new.tools, agent.toolsets)
             await self._append(settings_event(changed))
         return changed
 
@@ -422,15 +423,11 @@ class Chat(Agent):
             latest = await self._latest_settings()
             settings = replace(settings, model=latest.model, model_settings=latest.model_settings)
         shortener = Shortener(self.name, settings, await model_of(settings, self.agents))
-        gate = AskFirst(self.name, settings.ask_first)
         exchanges = [entry.event.get("exchange", "") for entry in conversation.entries]
         reporter = Reporter(settings.tools, exchanges)
+        gate = AskFirst(self.name, settings.ask_first, partial(self._approved, settings, reporter))
         agent = await agent_of(
-            self,
-            self._services,
-            settings,
-            partial(self._approved, settings, reporter),
-            (reporter, draft, gate, shortener, files.FileNames()),
+            self, self._services, settings, (reporter, draft, gate, shortener, files.FileNames())
         )
         context = await self._context(conversation, chars, settings, shortener)
         if len(context) > LONG_CONTEXT_MESSAGES:

@@ -14,7 +14,7 @@ from typing import Any, Final, cast
 from weakref import WeakKeyDictionary
 
 import pydantic_ai
-from pydantic_ai.capabilities import AbstractCapability, HandleDeferredToolCalls
+from pydantic_ai.capabilities import AbstractCapability
 from pydantic_ai.models import Model, infer_model
 from pydantic_ai.toolsets import AbstractToolset, FunctionToolset
 
@@ -144,13 +144,11 @@ async def agent_of(
     chat: Agent,
     services: AgentServices,
     settings: Settings,
-    approve: Callable[..., Any],
     own: Sequence[AbstractCapability[Any]],
 ) -> pydantic_ai.Agent[Any, Any]:
     """Build the Pydantic AI agent for one answer.
 
     Args:
-        approve: `approve(ctx, requests)` decides on the calls that need approval.
         own: The chat's own capabilities, which precede those in its `tools`.
 
     Raises:
@@ -158,7 +156,7 @@ async def agent_of(
     """
     functions: list[Any] = []
     sets: list[AbstractToolset[Any]] = []
-    capabilities: list[AbstractCapability[Any]] = [HandleDeferredToolCalls(handler=approve), *own]
+    capabilities = list(own)
     for tool in settings.tools:
         if isinstance(tool, AgentTools):
             functions += tool.bound(chat.agents, {**chat.args, "chat": chat.name})

@@ -1,6 +1,7 @@
 """A chat on three hosts, in virtual time."""
 
 import asyncio
+import cProfile
 import json
 
 import pytest
@@ -170,3 +171,15 @@ async def test_invalid_use_raises_a_clear_error(args, said, text):
     async with one_on_b(Till, Chat) as (cluster, _):
         with pytest.raises(quorate.QuorateError, match=text):
             await cluster.hosts["a"].agents.get(Chat, "chat", args=args).say(said)
+
+
+async def test_an_answer_without_tools_builds_no_schema():
+    class Plain(Chat):
+        model = "test"
+
+    async with one_on_b(Plain) as (_, chat):
+        await chat.say("a")
+        with cProfile.Profile() as profile:
+            await chat.say("b")
+        names = [getattr(row.code, "co_name", "") for row in profile.getstats()]
+        assert "_ask_model" in names and "function_schema" not in names
