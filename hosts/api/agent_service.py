@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import builtins
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import (
@@ -442,14 +442,27 @@ class AgentService:
     def list(
         self, pattern: str | None, prefix: str, wanted: AgentFilter, after: str, limit: int | None
     ) -> AgentPages:
-        def candidates(after: str, limit: int) -> tuple[list[AgentRecord], int]:
-            size = limit if wanted.is_empty else listing.SCAN_AGENTS
-            return self.group.machine.agents(prefix, pattern=pattern, limit=size, after=after), size
+        is_all = wanted.is_empty
+        agents = partial(self.group.machine.agents, prefix, pattern=pattern)
+
+        def scan_size(limit: int) -> int:
+            return limit if is_all else listing.SCAN_AGENTS
 
         def read(after: str, limit: int) -> Page[AgentInfo]:
-            records, size = candidates(after, limit)
+            size = scan_size(limit)
+            records: builtins.list[AgentRecord] = []
+
+            def candidates() -> Iterator[AgentRecord]:
+                """Read in growing batches, because the page may be full after the first."""
+                while count := min(size - len(records), limit + 1 + len(records)):
+                    batch = agents(limit=count, after=records[-1].name if records else after)
+                    records.extend(batch)
+                    yield from batch
+                    if len(batch) < count:
+                        return
+
             rows, more = cut(
-                (one for one in records if wanted.is_empty or wanted.matches(self._info(one))),
+                (one for one in candidates() if is_all or wanted.matches(self._info(one))),
                 limit,
                 size=lambda r: size_of((r.name, r.kind, r.host, r.meta, r.owners)),
             )
@@ -463,12 +476,11 @@ class AgentService:
             """Read a page, once the dormant agents of a host that has gone have a new one."""
             if wanted.status != "recovering" and self._directory.has_ended_leases():
                 anywhere = wanted._replace(host=None, status=None)
-                records, _ = candidates(after, limit)
+                records = agents(limit=scan_size(limit), after=after)
                 names = [record.name for record in records if anywhere.matches(self._info(record))]
                 await self._directory.wait_placed(names, self._until(None))
             return read(after, limit)
 
-        is_all = wanted.is_empty
         current = scan if is_all else partial(listing.fill, scan)
         return LocalPages(read, catch_up, current, after, limit, "agents.list", is_snapshot=is_all)
 

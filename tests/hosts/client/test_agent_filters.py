@@ -8,6 +8,7 @@ import pytest
 
 import quorate
 import quorate.sync
+from quorate.core.machine.agents import agent_reads
 from quorate.hosts.api import listing
 from quorate.hosts.cli.main import _command
 from quorate.hosts.cli.parser import build
@@ -111,3 +112,18 @@ async def test_a_misspelt_status_is_refused():
             assert await agents.list(status=status) == []
         with pytest.raises(quorate.UsageError, match="the status 'faild': use one of starting"):
             await agents.list(status="faild")
+
+
+@scenario
+async def test_a_filter_stops_reading_when_its_page_is_full(monkeypatch):
+    monkeypatch.setattr(listing, "SCAN_AGENTS", 10_000)
+    async with hosts() as cluster:
+        agents = cluster.hosts["a"].agents
+        await asyncio.gather(*(agents.start(Till, f"n{n:03}", timeout=60) for n in range(100)))
+        decoded = []
+        decode = agent_reads.decode
+        with monkeypatch.context() as patch:
+            patch.setattr(agent_reads, "decode", lambda *row: decoded.append(row) or decode(*row))
+            page = agents.list(kind=Till, limit=5)
+        assert (len(page), page.after) == (5, "n004")
+        assert len(decoded) == 6
