@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 from quorate.core.calls.local_pages import LocalPages
 from quorate.core.calls.pagination import Page, ReadPage, cut
 from quorate.core.errors import UsageError
 from quorate.core.machine.agents import agent_rows
+from quorate.core.structures.type_guards import is_dict, is_list_or_tuple
 from quorate.hosts.agents.model.former_names import former_kinds_of, kind_of
 from quorate.hosts.agents.model.hooks import AgentHooks
 from quorate.hosts.agents.model.start_spec import encode_meta, meta_of
@@ -58,8 +59,8 @@ class AgentFilter(NamedTuple):
 
 
 def _has_meta(meta: Any, wanted: Any) -> bool:
-    if isinstance(meta, dict) and isinstance(wanted, dict):
-        return cast("dict[Any, Any]", wanted).items() <= cast("dict[Any, Any]", meta).items()
+    if is_dict(meta) and is_dict(wanted):
+        return wanted.items() <= meta.items()
     return meta == wanted
 
 
@@ -79,8 +80,8 @@ def filter_of(kind: object, host: object, status: object, meta: Any) -> AgentFil
 def _kinds(kind: object) -> tuple[str, ...]:
     if isinstance(kind, str):
         return (kind,)
-    if isinstance(kind, tuple | list):
-        return tuple(name for member in cast("list[object]", kind) for name in _kinds(member))
+    if is_list_or_tuple(kind):
+        return tuple(name for member in kind for name in _kinds(member))
     if isinstance(kind, type) and issubclass(kind, AgentHooks):
         return kind_of(kind), *former_kinds_of(kind)
     raise UsageError(f"kind= takes an agent class, a kind or a tuple of them, not {kind!r:.60}")

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.calls.pagination import PageBudget
 from quorate.core.calls.retry import OutcomeTracker
@@ -23,6 +23,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.rpc import Reply
+from quorate.core.structures.type_guards import is_dict
 from quorate.core.system.tasks import resolve
 from quorate.core.values import codec
 from quorate.hosts.agents.directory import host_overrides
@@ -93,9 +94,9 @@ class AgentRpc(TaskOwner):
     async def describe(self, name: str, record: AgentRecord, until: float) -> dict[str, Any]:
         """Fetch the agent's description from its host. Raises `AgentNotFound`, `Unavailable`."""
         answer: Any = await self._ask(record.host, DESCRIBE, [name, record.epoch], until)
-        if not isinstance(answer, dict):
+        if not is_dict(answer):
             raise AgentNotFound(f"agent {name!r} does not exist")
-        return cast("dict[str, Any]", answer)
+        return answer
 
     def _on_describe(self, peer: str, args: list[Any], reply: Reply) -> None:
         self._answer(self._described(str(args[0]), int(args[1])), reply)

@@ -20,6 +20,7 @@ from weakref import WeakValueDictionary
 
 from quorate.core.errors import AgentNotFound, BreakerOpen, Overloaded, StartFailed, UsageError
 from quorate.core.overload_errors import RAISED_IN
+from quorate.core.structures.type_guards import is_int
 from quorate.core.system.tasks import cancel_and_wait
 from quorate.hosts.api.agent import Agent
 from quorate.hosts.api.agents import Start
@@ -154,7 +155,7 @@ class Pool[A: Agent](Blueprint, Agent):
     """
 
     def __init__(self, cls: type[A] | str, *, size: int, **start: Unpack[Start]) -> None:
-        if type(size) is not int or not 0 < size <= AGENTS_MAX:
+        if not is_int(size, 1, AGENTS_MAX):
             raise UsageError(f"size= must be an integer from 1 to {AGENTS_MAX}, not {size!r:.60}")
         self._member = Child(cls, **start)
         self._size = size

@@ -13,6 +13,7 @@ from typing import Any, Final
 from quorate.core.calls.retry import retry_of
 from quorate.core.errors import UsageError
 from quorate.core.group import fingerprints
+from quorate.core.structures.type_guards import is_int
 from quorate.core.values.value_checks import check_text
 from quorate.hosts.agents.model.message import MIN_VERSION
 
@@ -38,13 +39,13 @@ def check_choice(name: str, choices: Sequence[str], value: object) -> str:
 
 
 def _pieces(value: Any) -> int:
-    if type(value) is not int or value < 0:
+    if not is_int(value):
         raise UsageError(f"after= must be a non-negative number of stream items, not {value!r}")
     return value
 
 
 def _version(value: Any) -> int:
-    if type(value) is not int or value < 1:
+    if not is_int(value, 1):
         raise UsageError(f"min_version= must be a positive integer, not {value!r:.60}")
     return value
 

@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import UsageError
 from quorate.core.overload_errors import NOT_STARTED, OverloadTimeout
+from quorate.core.structures.type_guards import is_int
 from quorate.hosts.agents.model.turn import current_turn
 
 BLOCKING: Final = "__quorate_blocking__"
@@ -54,7 +55,7 @@ def blocking[**P, R](
     """
     if not isinstance(pool, str) or not pool.isprintable() or not 0 < len(pool) <= POOL_CHARS_MAX:  # pyright: ignore[reportUnnecessaryIsInstance]
         raise UsageError(f"pool= must be a name of up to {POOL_CHARS_MAX} characters, not {pool!r}")
-    if concurrency is not None and (type(concurrency) is not int or concurrency < 1):
+    if concurrency is not None and not is_int(concurrency, 1):
         raise UsageError(f"concurrency= must be a whole number above 0, not {concurrency!r}")
     options = PoolOptions(pool, concurrency)
 

@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import UnknownClass, UsageError
 from quorate.core.structures.suggestions import did_you_mean
+from quorate.core.structures.type_guards import is_int
 from quorate.core.system.class_loader import load_class
 from quorate.core.values.typed.type_hints import call_signature
 from quorate.hosts.agents.model.blocking import BLOCKING, PoolOptions
@@ -435,13 +436,13 @@ def _check_options(cls: type[AgentHooks], kind: str) -> None:
         value = getattr(cls, name)
         if not isinstance(value, int | float) or isinstance(value, bool) or value <= 0:
             raise UsageError(f"{kind}.{name} must be a number above 0, not {value!r}")
-    if type(cls.crashes_max) is not int or cls.crashes_max < CRASHES_MIN:
+    if not is_int(cls.crashes_max, CRASHES_MIN):
         raise UsageError(
             f"{kind}.crashes_max must be an integer of at least {CRASHES_MIN}, "
             f"not {cls.crashes_max!r}"
         )
     retry = cls.down_retry
-    if not (retry is None or isinstance(retry, Retry) or (type(retry) is int and retry > 0)):
+    if not (retry is None or isinstance(retry, Retry) or is_int(retry, 1)):
         raise UsageError(f"{kind}.down_retry must be a Retry or a positive integer, not {retry!r}")
     for name in ("idle_after_s", "turn_timeout_s", "memory_mb", "backup_s"):
         value = getattr(cls, name)

@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Iterable
 from typing import Any, Final, cast
 
 from quorate.core.errors import UsageError
+from quorate.core.structures.type_guards import is_list_or_tuple
 
 FORMER_NAMES: Final = "__quorate_former_names__"
 KIND_BYTES_MAX: Final = 256
@@ -71,13 +72,12 @@ def former_kinds_of(cls: type[Any]) -> tuple[str, ...]:
     kind = kind_of(cls)
     owner = next(base for base in cls.__mro__ if "former_kinds" in vars(base))
     declared: Any = vars(owner)["former_kinds"] if kind_of(owner) == kind else ()
-    kinds = cast("list[str]", declared)
-    if not isinstance(declared, list | tuple) or not all(map(_is_kind, kinds)):
+    if not is_list_or_tuple(declared) or not all(map(_is_kind, declared)):
         raise UsageError(
             f"invalid {kind}.former_kinds = {declared!r:.100}: use a tuple of printable strings "
             f'of 1 to {KIND_BYTES_MAX} bytes, as in ("shop:Cart",)'
         )
-    return tuple(one for one in dict.fromkeys(kinds) if one != kind)
+    return tuple(one for one in dict.fromkeys(declared) if one != kind)
 
 
 def _is_kind(text: object) -> bool:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass, field, fields
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.structures.type_guards import is_dict
 from quorate.core.values import codec
 from quorate.core.values.value_checks import check_size
 from quorate.hosts.agents.model.envelope import encode_within
@@ -50,10 +51,9 @@ _NAMES: Final = frozenset(one.name for one in fields(Spec))
 def spec_of(data: bytes) -> Spec:
     """Decode a spec, ignoring fields that a newer release added."""
     plain: Any = codec.decode_value(data) if data else {}
-    if not isinstance(plain, dict):
+    if not is_dict(plain):
         raise UsageError("malformed spec of an agent")
-    known = cast("dict[str, Any]", plain)
-    return Spec(**{name: value for name, value in known.items() if name in _NAMES})
+    return Spec(**{name: value for name, value in plain.items() if name in _NAMES})
 
 
 def encode_meta(meta: Any) -> bytes:

@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple, cast
 import psutil
 
 from quorate.core.structures.dicts import totals
+from quorate.core.structures.type_guards import is_int
 from quorate.core.system import platform
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.wire.frames import ProtocolError
@@ -143,7 +144,7 @@ class LoadMeter:
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
         """Store another host's report. Raises `ProtocolError` if it is malformed."""
         values = [message.get(name) for name in FIELDS]
-        if any(type(value) is not int or not 0 <= value < 1 << 53 for value in values):
+        if not all(is_int(value, 0, (1 << 53) - 1) for value in values):
             raise ProtocolError(
                 f"{TYPE} of {peer!r}: {', '.join(FIELDS)} must be non-negative integers"
             )

@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.structures.suggestions import did_you_mean
+from quorate.core.structures.type_guards import is_dict, is_int
 
 HINTS: Final = ("host", "near", "avoid", "spread")
 SLOTS: Final = "slots"
@@ -73,16 +74,15 @@ class Requirements(NamedTuple):
         """Decode the result of `to_plain`. Raises `UsageError` if it is malformed."""
         if not plain:
             return _ANY
-        if not isinstance(plain, dict):
+        if not is_dict(plain):
             raise UsageError("malformed demand of an agent")
-        known = cast("dict[str, Any]", plain)
-        hints = _map("hints", known.get("hints"))
+        hints = _map("hints", plain.get("hints"))
         return demand(
-            known.get("kind", ""),
-            known.get("version", 1),
-            resources=known.get("resources"),
+            plain.get("kind", ""),
+            plain.get("version", 1),
+            resources=plain.get("resources"),
             hints={name: value for name, value in hints.items() if name in HINTS},
-            needs=known.get("needs"),
+            needs=plain.get("needs"),
         )
 
 
@@ -103,7 +103,7 @@ def demand(
     `memory_mb` is the class's limit, which `resources` can override. Agents can be given by name or
     by proxy.
     """
-    if not isinstance(kind, str) or type(version) is not int or version < 1:
+    if not isinstance(kind, str) or not is_int(version, 1):
         raise UsageError(
             f"kind={kind!r}, version={version!r}: the kind must be a string, and the version a "
             "positive integer"

@@ -21,6 +21,7 @@ from quorate.core.calls.pagination import Pages, paged
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.coordination.read_modify_write import applied
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
+from quorate.core.structures.type_guards import is_int
 from quorate.core.values import codec, typed
 from quorate.core.values.typed import D, TypeForm, V
 from quorate.core.values.typed.defaults import own_copy
@@ -233,7 +234,7 @@ class AgentState(PublicApi, TypedKeys):
             NoQuorum: The host cannot reach a majority.
         """
         data = codec.encode_value(value)
-        if type(version) is not int or version < 0:
+        if not is_int(version):
             raise UsageError(f"version= must be an int of 0 or more, not {version!r}")
         full = self._keys.full(key)
         await wait_for_earlier_turns()

@@ -33,6 +33,7 @@ from quorate.consistency.store.levels import ReadLevel
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.group.group import Group
 from quorate.core.group.subscriptions import Subscription
+from quorate.core.structures.type_guards import is_list
 from quorate.core.values import codec
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE, base36
 from quorate.hosts.agents.state.options import WriteSpec, parse_write, read_level
@@ -246,9 +247,7 @@ class StrongRecords:
 
     def _head(self) -> tuple[int, int]:
         head = self._value(self._keys.head)
-        if not isinstance(head, list):
-            return 0, 0
-        number, stamp = cast("list[int]", head)
+        number, stamp = head if is_list(head) else (0, 0)
         return number, stamp
 
     def get(self, number: int) -> Event | None:

@@ -11,10 +11,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 from quorate.consistency.replica.states import BESIDE_LOGS
 from quorate.core.errors import CorruptStorage
+from quorate.core.structures.type_guards import as_list, is_int
 from quorate.core.values import codec
 
 REDO_ENTRIES_MAX: Final = 16
@@ -52,9 +53,8 @@ NO_TURN: Final = TurnMark()
 def turn_mark(data: bytes | None) -> TurnMark:
     """Decode a marker. Returns `NO_TURN` if it is missing or unreadable."""
     with suppress(codec.Malformed):
-        parts: Any = data and codec.decode_value(data)
-        row = cast("list[Any]", parts)[: len(NO_TURN)] if type(parts) is list else []
-        if len(row) == len(NO_TURN) and all(type(n) is int and n >= 0 for n in row):
+        row = as_list(data and codec.decode_value(data))[: len(NO_TURN)]
+        if len(row) == len(NO_TURN) and all(map(is_int, row)):
             return TurnMark(*row)
     return NO_TURN
 

@@ -23,6 +23,7 @@ from quorate.consistency.strong_plane import StrongRecord
 from quorate.core.errors import StaleReplica, Unavailable, UsageError, WrongType
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
+from quorate.core.structures.type_guards import is_int
 from quorate.core.telemetry.usage_warnings import check_untyped_read
 from quorate.core.values import codec
 from quorate.core.values.typed.defaults import own_copy
@@ -351,7 +352,7 @@ class StateListing:
         is_strong: bool,
     ) -> list[str]:
         """See `AgentState.keys`. `is_strong`: whether the turn's level is. Raises `UsageError`."""
-        if type(limit) is not int or not 1 <= limit <= KEYS_LIMIT_MAX_KEYS:
+        if not is_int(limit, 1, KEYS_LIMIT_MAX_KEYS):
             raise UsageError(f"limit must be 1 to {KEYS_LIMIT_MAX_KEYS}, not {limit!r}")
         if (turn := current_turn.get()) and turn.held_by:
             await turn.held_by.ended.wait()
