@@ -215,15 +215,12 @@ class AgentRpc(TaskOwner):
         await host_overrides.store(self._group, host, change, self._left_s(until))
         with OutcomeTracker(may_be_applied=True):
             # A host that has just died keeps its row until its lease ends.
-            while host in self.parts.hosts.rows and not self._is_up(host):
+            while host in self.parts.hosts.rows and not self.context.reaches(host):
                 if not await self.parts.hosts.changed.wait(until):
                     raise Timeout(f"the change is stored, but host {host!r} cannot be reached")
-            if self._is_up(host):
+            if self.context.reaches(host):
                 await self._ask(host, SETTINGS, [{}, self._left_ms(until), IS_STORED], until)
             await self.catch_up(until)
-
-    def _is_up(self, host: str) -> bool:
-        return host == self._host_id or self.context.is_up(host)
 
     async def catch_up(self, until: float) -> None:
         """Wait until this host has applied every change acknowledged earlier on any host.
@@ -255,7 +252,7 @@ class AgentRpc(TaskOwner):
             )
             self._awaited.add(host)
             self.parts.hosts.changed.notify()
-        if not self._is_up(host):
+        if not self.context.reaches(host):
             return
         if row is None or row.classes.get(kind, 0) < version:
             await self._request_announcement(

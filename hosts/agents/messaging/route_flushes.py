@@ -49,7 +49,7 @@ class Flushes:
         The wait is extended while `keeps_waiting(host)` is true.
         """
         context = self._context
-        if host != context.host_id and not context.is_up(host):
+        if not context.reaches(host):
             return False
         self._token += 1
         token = self._token

@@ -511,7 +511,7 @@ class MessageRouter(TaskOwner):
         record = self._directory.peek(target)
         if record is None or self._stopped:
             return not self._stopped  # a message may be starting the agent
-        is_up = record.host == self._host_id or self._context.is_up(record.host)
+        is_up = self._context.reaches(record.host)
         return is_up and self._directory.runs(record) and not self._envelopes.is_busy(record.host)
 
     async def stop_sending_to(self, peer: str, epoch: int) -> None:

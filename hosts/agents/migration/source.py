@@ -292,8 +292,7 @@ class MigrationSource(TaskOwner):
             row = self.parts.hosts.get(to)
             if row is not None and row.classes.get(record.kind, 0) >= version:
                 return row
-            comes = to == self.context.host_id or self.context.is_up(to)
-            if not comes or self._now() >= max_wait:
+            if not self.context.reaches(to) or self._now() >= max_wait:
                 break
             await self._directory.wait(record.name, max_wait, AGAIN_S)
             self.check_hosts()

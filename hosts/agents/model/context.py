@@ -103,3 +103,7 @@ class AgentContext:
     def error_log(self) -> PersistentErrors:
         """Where background loops report the errors that they retry."""
         return self.group.error_log
+
+    def reaches(self, host: str) -> bool:
+        """Return whether `host` is this host or a connected peer."""
+        return host == self.host_id or self.is_up(host)

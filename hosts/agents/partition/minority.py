@@ -152,8 +152,7 @@ class Minority:
         able = [
             row.id
             for row in self.parts.hosts.last_rows()
-            if record.kind in row.classes
-            and (row.id == self.context.host_id or self.context.is_up(row.id))
+            if record.kind in row.classes and self.context.reaches(row.id)
         ]
         if self.parts.classes.get(record.kind) is not None:
             able.append(self.context.host_id)

@@ -74,7 +74,7 @@ class Candidates:
             row.classes,
             self.meter.load(row.id),
             row.draining,
-            own or self.context.is_up(row.id),
+            self.context.reaches(row.id),
             0.0 if own else self.context.rtt_s(row.id),
         )
 

@@ -230,7 +230,7 @@ class FailoverPlacer(TaskOwner):
         rows = self.candidates.agent_hosts.rows
         left_s = 0.0
         for peer in self.context.members():
-            if peer not in rows and (peer == self._group.host_id or self.context.is_up(peer)):
+            if peer not in rows and self.context.reaches(peer):
                 came_at = max(since, self._up_at.get(peer, since))
                 left_s = max(left_s, came_at + JOIN_GRACE_S - now)
         return left_s

@@ -46,6 +46,7 @@ class Site:
             loop=loop,
             send=lambda peer, message, lane: harness.send(self.id, peer, message),
             is_up=lambda peer: not (host.cut or harness.mini.hosts[peer].cut),
+            reaches=lambda peer: peer == self.id or me.is_up(peer),
             rtt_s=lambda peer: 0.0,
             members=lambda: tuple(harness.mini.hosts),
         )
