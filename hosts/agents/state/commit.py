@@ -335,8 +335,7 @@ class Committer:
             return None
         for session in buffer.sessions:
             progress.saw(session.past)
-        own = self._plane.replica.actor
-        deps = {a: seq for a, seq in progress.past.vector.items() if a != own}
+        deps = dict(progress.past_elsewhere.vector)
         if progress.past.strong:
             deps[GROUP] = progress.past.strong
         return deps or None

@@ -45,11 +45,8 @@ def find_last(plane: StoreContext, scope: str) -> MarkerScan:
     best = MarkerScan()
     keys: list[str] = []
     for key in plane.replica.keys_under(STORE, f"{scope}/{TURN}", limit=EPOCHS_MAX):
-        entry = entry_at(plane, key)
-        if entry is None or entry.value is None:
-            continue
-        keys.append(key)
-        mark = turn_mark(entry.value)
-        if mark.place > best.mark.place:
-            best = MarkerScan(mark, entry.actor, entry.seq)
+        if (marker := find_own(plane, key)) is not None:
+            keys.append(key)
+            if marker.mark.place > best.mark.place:
+                best = marker
     return best._replace(keys=tuple(keys))
