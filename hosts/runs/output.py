@@ -73,6 +73,7 @@ class RunOutput:
     """The emitted items of one run on this host."""
 
     _separator = "*"
+    _is_limited = True
     _key = staticmethod(pieces_key)
     _read = staticmethod(read_pieces)
 
@@ -130,7 +131,7 @@ class RunOutput:
 
     async def add(self, step: str, piece: bytes) -> None:
         """Queue an item. Raises `LimitExceeded`, `Fenced`."""
-        if self._size_bytes + _size_bytes(piece) > RUN_BYTES_MAX:
+        if self._is_limited and self._size_bytes + _size_bytes(piece) > RUN_BYTES_MAX:
             raise LimitExceeded(
                 f"run {self._journal.id!r} has reached the limit of {RUN_BYTES_MAX} emitted "
                 "bytes: keep large output in a store, or use a streaming method"
@@ -242,6 +243,7 @@ class EventChannel(RunOutput):
     """
 
     _separator = "*!"
+    _is_limited = False
     _key = staticmethod(events_key)
     _read = staticmethod(read_events)
 
@@ -251,11 +253,6 @@ class EventChannel(RunOutput):
 
     def _row(self, step: str, pieces: list[Piece] | bytes) -> bytes:
         return codec.dumps([step, [], pieces])
-
-    async def add(self, step: str, piece: bytes) -> None:
-        self._queue(step, piece)
-        if self._waiting_bytes >= ROW_BYTES:
-            await self.wait_kept()
 
     def add_once(self, name: str, piece: bytes) -> None:
         """From the body: queue an item, unless an execution has added one under this name."""

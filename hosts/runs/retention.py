@@ -175,12 +175,8 @@ class RunCleanup(LeaderTask):
 
     async def _propose(self, command: Command, size_bytes: int = 30_000) -> bool:
         """Return whether the command was applied, even if its comparisons failed."""
-
-        async def applied() -> bool:
-            await propose_or_raise(self._group, command, size_bytes, CALL_S)
-            return True
-
-        return bool(await self._attempt("the cleanup of finished runs", applied()))
+        proposal = propose_or_raise(self._group, command, size_bytes, CALL_S)
+        return await self._attempt("the cleanup of finished runs", proposal) is not None
 
 
 class RunCollector(RunCleanup):
