@@ -55,8 +55,7 @@ class Occupancy:
         self._now = clock.monotonic
         self._scheduler = scheduler
         self.counts = Counts()
-        self._leases: tuple[int, ...] = ()
-        self._counted_at: tuple[int, int] | None = None
+        self._counted_at: tuple[int, int, tuple[int, ...]] | None = None
         self._placed: dict[str, tuple[int, Requirements]] = {}
         """Name -> (lease, demand), for agents with resources or a spread group."""
         self._known: dict[Requirements, Requirements] = {}
@@ -154,10 +153,9 @@ class Occupancy:
     def refresh(self, leases: tuple[int, ...]) -> Counts:
         """Return the current counts for these leases."""
         machine = self._machine()
-        at = (id(machine), machine.revision)
-        if at == self._counted_at and leases == self._leases:
+        at = (id(machine), machine.revision, leases)
+        if at == self._counted_at:
             return self.counts
-        self._leases = leases
         self.counts.agents = Counter(
             {lease: machine.agents_on_count(lease) + self._pending_on[lease] for lease in leases}
         )
