@@ -10,7 +10,6 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.calls.pagination import PageBudget
@@ -24,7 +23,6 @@ from quorate.core.errors import (
 )
 from quorate.core.group.rpc import Reply
 from quorate.core.structures.type_guards import is_dict
-from quorate.core.system.tasks import resolve
 from quorate.core.values import codec
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.agents.health.latency_targets import LatencyTargets
@@ -157,7 +155,6 @@ class AgentRpc(TaskOwner):
         await self._hear_of(name, epoch)
         activation = self.parts.activations.activation_for(name, epoch)
         found: dict[str, Any] = {}
-        ended: asyncio.Future[BaseException | None] = self.context.loop.create_future()
 
         async def read_state(agent: Any) -> None:
             names: list[str] = await agent.state.keys(limit=limit + 1)
@@ -172,8 +169,7 @@ class AgentRpc(TaskOwner):
             found["more"] = len(names) > len(values)
             found["statistics"] = activation.state.statistics()
 
-        activation.post(read_state, label="inspect", done=partial(resolve, ended))
-        if (error := await ended) is not None:
+        if (error := await activation.run_turn(read_state, label="inspect")) is not None:
             raise as_agent_error(error)
         return found
 

@@ -439,9 +439,8 @@ class Children:
             # No replay would start the agent if this host crashed after the commit.
             if tell.starts is not None and self._machine.agent(tell.agent) is None:
                 await start_recipient(self._context, tell.starts)
-            ended: asyncio.Queue[BaseException | None] = asyncio.Queue()
-            activation.post(turn, label="send a message of a run", done=ended.put_nowait)
-            if isinstance(error := await ended.get(), Unavailable):
+            error = await activation.run_turn(turn, label="send a message of a run")
+            if isinstance(error, Unavailable):
                 raise error
             if error is not None:
                 self.report_unsent(f"a message to agent {tell.agent!r}", error)

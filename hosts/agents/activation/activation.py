@@ -13,6 +13,7 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from quorate.core.errors import (
@@ -380,6 +381,12 @@ class Activation:
         message.on_end = done
         self.accept(message)
         return message
+
+    def run_turn(self, work: Work, *, label: str) -> asyncio.Future[BaseException | None]:
+        """Like `post`, but return a future for the turn's error or None."""
+        ended = self.host.context.loop.create_future()
+        self.post(work, label=label, done=partial(resolve, ended))
+        return ended
 
     # --- lifecycle --------------------------------------------------------------------------------
 

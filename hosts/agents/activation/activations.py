@@ -13,7 +13,6 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.calls.acting_instance import acting_instance
@@ -30,7 +29,7 @@ from quorate.core.errors import (
 )
 from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import SystemClock
-from quorate.core.system.tasks import end_tasks, resolve, start_task
+from quorate.core.system.tasks import end_tasks, start_task
 from quorate.core.system.time_slicing import in_slices
 from quorate.hosts.agents.activation import message_loop
 from quorate.hosts.agents.activation.activation import Activation
@@ -470,9 +469,7 @@ class Activations:
             return False
         activation.last_active = self.now()
         if "on_passivate" in activation.cls.overrides:
-            done = self.context.loop.create_future()
-            on_end = partial(resolve, done)
-            activation.post(lambda agent: agent.on_passivate(), label="on_passivate", done=on_end)
+            done = activation.run_turn(lambda agent: agent.on_passivate(), label="on_passivate")
             if await done is not None:
                 return False
         if not activation.idle or self.live.get(activation.name) is not activation:
