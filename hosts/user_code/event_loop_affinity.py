@@ -27,6 +27,8 @@ from types import (
 )
 from typing import Any, Final, cast
 
+from quorate.core.values.typed.type_hints import closure_of
+
 log = logging.getLogger("quorate")
 
 DEPTH_MAX: Final = 4
@@ -223,9 +225,8 @@ def _instructions(code: CodeType) -> Iterator[dis.Instruction]:
 
 def _referents(fn: FunctionType, names: frozenset[str], uses: frozenset[str]) -> Iterator[object]:
     """Yield the closure variables, defaults and globals of `fn`, and the modules it imports."""
-    for name, cell in zip(fn.__code__.co_freevars, fn.__closure__ or (), strict=True):
-        with suppress(ValueError):  # not assigned yet
-            yield _unless_safe(name, cell.cell_contents, uses)
+    for name, value in closure_of(fn).items():
+        yield _unless_safe(name, value, uses)
     yield from fn.__defaults__ or ()
     yield from (fn.__kwdefaults__ or {}).values()
     yield from (_unless_safe(name, fn.__globals__.get(name), uses) for name in sorted(names))

@@ -175,13 +175,18 @@ def annotations_of(defined: Any) -> Mapping[str, Any]:
 
 def _with_placeholders(annotate: Any) -> FunctionType:
     """Return a copy of an `__annotate__` function in which undefined names are placeholders."""
-    scope, cells = Scope(annotate.__globals__), list[CellType]()
-    for name, cell in zip(annotate.__code__.co_freevars, annotate.__closure__ or (), strict=True):
-        try:
-            cells.append(CellType(cell.cell_contents))
-        except ValueError:  # not assigned yet
-            cells.append(CellType(unresolved(name)))
-    return FunctionType(annotate.__code__, _Names(scope), closure=tuple(cells))
+    values = {name: unresolved(name) for name in annotate.__code__.co_freevars}
+    cells = tuple(map(CellType, (values | closure_of(annotate)).values()))
+    return FunctionType(annotate.__code__, _Names(Scope(annotate.__globals__)), closure=cells)
+
+
+def closure_of(function: Any) -> dict[str, Any]:
+    """Return the variables of a function's closure, except those that are not assigned yet."""
+    variables: dict[str, Any] = {}
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        with suppress(ValueError):
+            variables[name] = cell.cell_contents
+    return variables
 
 
 def call_signature(function: Any, *, follow_wrapped: bool = True) -> inspect.Signature:
@@ -246,10 +251,7 @@ def function_hints(function: Any, owner: type[Any] | None = None) -> dict[str, H
         scopes = class_scopes(owner, {})
         home = (one for one in owner.__mro__ if inner.__name__ in vars(one))
         scope = scopes[next(home, owner)]
-    local = {**scope.local, **_type_parameters(inner)}
-    for name, cell in zip(inner.__code__.co_freevars, inner.__closure__ or (), strict=True):
-        with suppress(ValueError):  # not assigned yet
-            local[name] = cell.cell_contents
+    local = {**scope.local, **_type_parameters(inner), **closure_of(inner)}
     scope = replace(scope, module=inner.__globals__, local=local)
     return {name: Hint(annotation, scope) for name, annotation in annotations.items()}
 
