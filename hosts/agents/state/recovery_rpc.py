@@ -28,8 +28,9 @@ from quorate.consistency.versions.context import CausalContext
 from quorate.core.errors import NotCommitted, QuorateError, Timeout
 from quorate.core.group.rpc import Reply
 from quorate.core.structures.dicts import totals
-from quorate.core.system.tasks import resolve, settle, start_task
+from quorate.core.system.tasks import resolve, settle
 from quorate.core.values import codec
+from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.state.keys import STORE
 
 if TYPE_CHECKING:
@@ -56,14 +57,15 @@ class _PendingRequest:
     rows: list[Any] = field(default_factory=list)
 
 
-class RecoveryRpc:
+class RecoveryRpc(TaskOwner):
     """Both sides of the protocol. `plane()` returns this host's stores, opening them if needed."""
 
     def __init__(self, context: AgentContext, plane: Callable[[], StoreContext]) -> None:
-        self._context = context
+        super().__init__(context.group, RECOVER)
+        self._loop = context.loop
         self._plane = plane
         self._waiting: dict[str, list[_PendingRequest]] = {}
-        self._runners: dict[str, asyncio.Task[None]] = {}
+        """The requests for each peer, while a task is asking that peer."""
         self._counts = dict.fromkeys(("recovery_questions", "recovery_answers"), 0)
         context.group.requests.handle(RECOVER, self._on_recover)
 
@@ -74,16 +76,15 @@ class RecoveryRpc:
 
         Raises `Unavailable` or a subclass if the peer does not answer by `until`.
         """
-        asked = _PendingRequest(scope, until, self._context.loop.create_future())
+        asked = _PendingRequest(scope, until, self._loop.create_future())
+        if peer not in self._waiting:
+            self._tasks.spawn(self._run(peer)).set_name(f"{RECOVER} at {peer}")
         self._waiting.setdefault(peer, []).append(asked)
-        if peer not in self._runners:
-            runner = start_task(self._context.loop, self._run(peer), name=f"{RECOVER} at {peer}")
-            self._runners[peer] = runner
         return await asked.done
 
     async def _run(self, peer: str) -> None:
         try:
-            while waiting := self._waiting.get(peer):
+            while waiting := self._waiting[peer]:
                 together = waiting[:SCOPES_MAX]
                 del waiting[:SCOPES_MAX]
                 try:
@@ -97,23 +98,21 @@ class RecoveryRpc:
                 else:
                     waiting[:0] = again
         finally:
-            del self._runners[peer]
-            for asked in self._waiting.pop(peer, []):
+            for asked in self._waiting.pop(peer):
                 settle(asked.done, NotCommitted("the host is stopping"))
 
     async def _ask_together(
         self, peer: str, together: list[_PendingRequest]
     ) -> list[_PendingRequest]:
         """Send one batched request, and return the scopes that have more pages."""
-        context = self._context
         plane = self._plane()
-        left_s = max(asked.until for asked in together) - context.group.clock.monotonic()
+        left_s = max(asked.until for asked in together) - self._now()
         if left_s <= 0:
             raise Timeout(f"host {peer!r} could not be asked before the deadline")
         self._counts["recovery_questions"] += 1
         scopes = [[asked.scope, asked.after] for asked in together]
         vector = flat(dict(plane.replica.applied))
-        answer = await context.group.requests.ask(peer, RECOVER, [scopes, vector], left_s)
+        answer = await self._group.requests.ask(peer, RECOVER, [scopes, vector], left_s)
         again: list[_PendingRequest] = []
         try:
             for asked, (rows, after) in zip(together, answer, strict=True):
@@ -150,13 +149,6 @@ class RecoveryRpc:
             reply(error)
         except (TypeError, ValueError) as error:
             reply(NotCommitted(f"{RECOVER}: malformed ({type(error).__name__})"))
-
-    def stop(self) -> None:
-        for runner in self._runners.values():
-            runner.cancel()
-
-    async def wait_stopped(self) -> None:
-        await asyncio.gather(*self._runners.values(), return_exceptions=True)
 
     def statistics(self) -> dict[str, object]:
         return totals(self._counts)
