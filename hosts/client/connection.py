@@ -86,9 +86,9 @@ FENCED: Final = (
     *("jobs.put", "jobs.retry", "jobs.cancel", "jobs.purge"),
 )
 """Prefixes of the calls that carry their caller's fence, apart from `group.propose`."""
-RESULT_WAITS: Final = ("jobs.ended", "run.answer", "group.granted")
-RESULT_WAITS_RATIO: Final = 0.9
-"""Waits for results and locks leave the rest of the host's room to the calls that end them."""
+WAIT_RATIOS: Final = {"group.granted": 0.95, "jobs.ended": 0.9, "run.answer": 0.9}
+"""How much of the host's room may be in use when a wait is sent. The rest is for the calls that end
+the waits. The work behind a result may need a lock, so waits for locks get more."""
 
 
 def _takes_fence(name: str, args: tuple[Any, ...]) -> bool:
@@ -134,8 +134,8 @@ class ClusterLink:
         self._open: dict[int, PendingCall] = {}
         self._open_bytes = self._number = self._connections = 0
         self._unsent: OrderedDict[int, bytes] = OrderedDict()
-        self._deferred: OrderedDict[int, bytes] = OrderedDict()
-        """The `RESULT_WAITS` that have left `_unsent` until there is room for them."""
+        self._deferred = {name: OrderedDict[int, bytes]() for name in WAIT_RATIOS}
+        """By name, the waits that have left `_unsent` until there is room for them."""
         self._sent_bytes = 0
         self._is_full = False
         """Whether the unsent calls wait for room on the host."""
@@ -254,7 +254,7 @@ class ClusterLink:
     def unsent_error(self, call: PendingCall) -> QuorateError:
         """Return the error for a call that has not been sent by its deadline."""
         is_busy = self._is_full or self._sent_at > call.made_at
-        if is_busy and call.id not in self._deferred and not self.last_error:
+        if is_busy and call.id not in self._deferred.get(call.name, ()) and not self.last_error:
             return self._backlog.on_expired(ticket_of(call), self.loop.time())
         return Timeout(f"{call.what} was not sent: {self.last_error or 'the deadline passed'}")
 
@@ -265,10 +265,11 @@ class ClusterLink:
         self._unsent.pop(id_, None)
         if self._unsent and exchange.sent:
             self._backlog.on_finish(ticket_of(exchange), exchange.sent_at, self.loop.time())
-        self._deferred.pop(id_, None)
+        if waits := self._deferred.get(exchange.name):
+            waits.pop(id_, None)
         if self._sent_on.pop(id_, None) is not None:
             self._sent_bytes -= exchange.size_bytes
-        if self._is_full or self._deferred:
+        if self._is_full or any(self._deferred.values()):
             self._to_send.set()
 
     def check(self) -> None:
@@ -458,7 +459,6 @@ class ClusterLink:
 
     def _take_next(self, connection: Connection) -> tuple[int, bytes] | None:
         """Remove and return the ID and body of the next call, if the host has room for it."""
-        may_wait = len(self._sent_on) < RESULT_WAITS_RATIO * connection.calls_max
         while self._unsent:
             exchange = self._open[next(iter(self._unsent))]
             self._is_full = (
@@ -468,11 +468,18 @@ class ClusterLink:
             if self._is_full and exchange.name not in VITAL:
                 return None
             body = self._unsent.pop(exchange.id)
-            if may_wait or exchange.name not in RESULT_WAITS:
+            waits = self._deferred.get(exchange.name)
+            if waits is None or (not waits and self._has_room(connection, exchange.name)):
                 return exchange.id, body
-            self._deferred[exchange.id] = body
+            waits[exchange.id] = body
         self._is_full = False
-        return self._deferred.popitem(last=False) if may_wait and self._deferred else None
+        for name, waits in self._deferred.items():
+            if waits and self._has_room(connection, name):
+                return waits.popitem(last=False)
+        return None
+
+    def _has_room(self, connection: Connection, wait: str) -> bool:
+        return len(self._sent_on) < WAIT_RATIOS[wait] * connection.calls_max
 
     async def _send_frames(self, connection: Connection) -> None:
         while True:

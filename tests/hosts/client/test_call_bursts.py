@@ -60,7 +60,7 @@ async def test_a_client_can_work_on_the_jobs_that_it_awaits(timeout_s=60):
 
 
 def test_waits_that_use_all_the_room_are_noticed(monkeypatch):
-    monkeypatch.setattr(connection, "RESULT_WAITS", ())
+    monkeypatch.setattr(connection, "WAIT_RATIOS", {})
     with pytest.raises(quorate.Overloaded):
         test_a_client_can_work_on_the_jobs_that_it_awaits(timeout_s=0.2)
 
@@ -144,3 +144,16 @@ async def test_waiters_for_a_lock_leave_room_for_its_release(slots):
 
         await asyncio.gather(*map(hold, range(40)))
         assert sorted(order) == list(range(40))
+
+
+@scenario
+async def test_waits_for_results_leave_room_for_a_lock():
+    async with connected() as (host, client):
+        results = asyncio.gather(*await client.queue("q").put_many(range(30)))
+        await until(lambda: len(served()) >= 18)
+        async with host.lock("door"):
+            waiting = asyncio.ensure_future(client.lock("door", timeout=20).acquire())
+            await until(lambda: host.runtime.group.machine.lock("door").waiters)
+        assert await waiting
+        results.cancel()
+        await asyncio.gather(results, return_exceptions=True)
