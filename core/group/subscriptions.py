@@ -15,6 +15,7 @@ from itertools import chain
 from types import TracebackType
 from typing import Any, Final
 
+from quorate.core.machine.locks import decode_owner
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
 from quorate.core.machine.watches import Space
@@ -31,7 +32,7 @@ RECENT_REVISIONS_MAX: Final = 64
 class Subscription:
     """One wait for changes, as a context manager: `with ... as changes: await changes.wait()`."""
 
-    __slots__ = ("_all", "_following", "_woken", "events", "where")
+    __slots__ = ("_all", "_following", "_woken", "events", "shared_lock", "where")
 
     def __init__(
         self,
@@ -43,6 +44,7 @@ class Subscription:
         self._woken = woken
         self._following = 0
         self.where = where
+        self.shared_lock = ""
         self.events: list[Event] = []
         """The matching events since the subscription was created."""
 
@@ -111,6 +113,8 @@ class Subscriptions:
         self._abandoned: list[RecentChanges] = []
         self._owners: dict[Owner, list[Subscription]] = {}
         """An owner has several if its client has asked again before the first call ended."""
+        self._sharers: dict[str, int] = {}
+        """By lock, how many of those owners may hold it beside others."""
         self._stopped = False
         self.waiting = self.tracked = 0
         """The numbers of subscriptions and of `RecentChanges`. Without any, no event is needed."""
@@ -140,9 +144,12 @@ class Subscriptions:
             self.tracked -= 1
             self._remove(changes, *changes.where)
 
-    def of_owner(self, owner: Owner) -> Subscription:
-        """Subscribe to the changes of `owner`'s claim on a lock or an election."""
+    def of_owner(self, owner: Owner, name: str) -> Subscription:
+        """Subscribe to the changes of `owner`'s claim on the lock or election `name`."""
         one = self._begin(owner)
+        if decode_owner(owner)[0] > 1:
+            one.shared_lock = name
+            self._sharers[name] = self._sharers.get(name, 0) + 1
         self._owners.setdefault(owner, []).append(one)
         return one
 
@@ -157,6 +164,8 @@ class Subscriptions:
     def forget(self, one: Subscription) -> None:
         """Remove a subscription. `Subscription.end` calls this once."""
         self.waiting -= 1
+        if one.shared_lock and (others := self._sharers.pop(one.shared_lock) - 1):
+            self._sharers[one.shared_lock] = others
         if isinstance(one.where, bytes):
             self._owners[one.where].remove(one)
             if not self._owners[one.where]:
@@ -178,7 +187,7 @@ class Subscriptions:
         places, owners = self._places, self._owners
         if self._abandoned:
             self._remove_abandoned()
-        if owners:
+        if self._sharers:
             self._wake_sharers(events)
         if not self._may_concern_anybody(events):
             return
@@ -200,7 +209,7 @@ class Subscriptions:
         """Wake the claims that hold a lock beside the head of its queue. No event names them."""
         changes = zip(events[1::EVENT_FIELDS], events[3::EVENT_FIELDS], strict=True)
         for kind, name in dict.fromkeys(changes):
-            if kind in ("lock.released", "lock.left"):
+            if name in self._sharers and kind in ("lock.released", "lock.left"):
                 for _, owner in self._machine().lock_holders(name):
                     for one in self._owners.get(owner, ()):
                         one.wake()

@@ -45,7 +45,7 @@ async def wait_granted(group: WatchSource, place: ClaimId, lease: ClaimLease | N
 
 async def _notification(group: WatchSource, place: ClaimId, lease: ClaimLease | None) -> None:
     """Wait for a change of this claim, or for the loss of its lease. A client watches its own."""
-    with group.subscriptions.of_owner(place.owner) as notification:
+    with group.subscriptions.of_owner(place.owner, place.name) as notification:
         if lease is None:
             return await notification.wait()
 

@@ -344,7 +344,7 @@ class LockTable:
         line = self.get(name)
         if line is None:
             return None
-        if (lease, owner) in line.holders():
+        if line.is_held_by(lease, owner) or (lease, owner) in line.holders():
             return line.token
         return 0 if line.waits(lease, owner) else None
 

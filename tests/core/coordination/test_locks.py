@@ -153,6 +153,19 @@ def test_one_holder_too_many_is_found(test, monkeypatch):
         test()
 
 
+@scenario
+async def test_readers_leave_without_a_search_for_holders_if_only_a_writer_waits(a):
+    readers, looks, holding = [a.lock("doc", shared=True) for _ in range(40)], [], locks.holding
+    await asyncio.gather(*(reader.acquire() for reader in readers))
+    writing = await in_line(a.lock("doc"))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(locks, "holding", lambda line: looks.append(1) or holding(line))
+        for reader in readers:
+            await reader.release()
+        assert await writing
+    assert (looks, a.runtime.group.subscriptions._sharers) == ([], {})
+
+
 def test_a_reader_that_nobody_wakes_is_found(monkeypatch):
     monkeypatch.setattr(Subscriptions, "_wake_sharers", lambda *_: None)
     with pytest.raises(quorate.Timeout, match="not granted within 60"):
