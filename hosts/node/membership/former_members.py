@@ -17,7 +17,7 @@ LEAVING: Final = "leaving/"
 REPLACED_BY: Final = "replaced-by/"
 """By new host: the member that `Members.replace` has begun to remove for it.
 
-The record ends when the new host loses its vote, so a learner has one only in an open replacement.
+Before the new host is demoted, that ID is put into a list, which marks the replacement as closed.
 """
 
 

@@ -449,7 +449,7 @@ class Members(PublicApi):
         retry = change.get("retry")
         await self._again(partial(self._group.read_point, "linearizable"), {**change})
         marker = REPLACED_BY + new
-        if self.voters.stored(marker) != old:
+        if self.voters.stored(marker) not in (old, [old]):
             await self._was(old, change.get("request_id"), self._group.seconds(timeout))
 
         async def remove_old() -> None:

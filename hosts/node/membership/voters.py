@@ -14,12 +14,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
 
 from quorate.consistency.store.catalog import stored_value
 from quorate.core.coordination.kv import KV
-from quorate.core.errors import MembershipRefused, NotCommitted
+from quorate.core.errors import MembershipRefused, NotCommitted, StorageFull
 from quorate.core.group.command_versions import NAMESPACE
 from quorate.core.group.rpc import Reply, answer
 from quorate.core.raft.members import Change
@@ -99,10 +99,21 @@ class Voters:
             while self._next_change() is not None:
                 async with self._deciding():
                     if change := self._next_change():
+                        if change.kind == "demote":
+                            await self._close_replacement(change.id)
                         await self._change(change)
-                        # Having voted ends a replacement, so this learner must not be preferred.
-                        if change.kind == "demote" and self.stored(key := REPLACED_BY + change.id):
-                            await KV(self._group, NAMESPACE).delete(key, timeout=STEP_TIMEOUT_S)
+
+    def _is_replacing(self, host_id: str) -> bool:
+        return isinstance(self.stored(REPLACED_BY + host_id), str)
+
+    async def _close_replacement(self, voter: str) -> None:
+        """Record that a successor has had its vote, so that it is not preferred as a learner."""
+        if self._is_replacing(voter):
+            key = REPLACED_BY + voter
+            with suppress(StorageFull):
+                await KV(self._group, NAMESPACE).put(
+                    key, [self.stored(key)], timeout=STEP_TIMEOUT_S
+                )
 
     def _next_change(self) -> Change | None:
         count, silent_s = self.rule
@@ -117,7 +128,7 @@ class Voters:
             return None
         # `Members.replace` is about to promote its successor, so no other learner gets that vote.
         learners = self._answering("learner", silent_s)
-        spare = self._spare([one for one in learners if self.stored(REPLACED_BY + one)])
+        spare = self._spare(list(filter(self._is_replacing, learners)))
         return None if spare is None else Change("promote", spare)
 
     # --- joining ----------------------------------------------------------------------------------

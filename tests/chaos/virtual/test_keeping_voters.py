@@ -141,6 +141,8 @@ def test_a_successor_is_not_awaited_after_its_replacement_has_ended(monkeypatch)
             await cluster.kill("b")
             await asyncio.sleep(8)
             assert roles(a) == "adf/be"
+            monkeypatch.undo()
+            assert (await a.members.replace("c", "e", "e:1")).id == "e"
 
     run(scenario())
 
