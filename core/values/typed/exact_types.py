@@ -119,7 +119,8 @@ def _compile_parts(
         )
     if kind is tuple and arguments:
         return _compile_row([Hint(item, hint.scope) for item in arguments], outer, levels_left)
-    if "_field_defaults" in vars(kind):  # a subclass of a named tuple may have its own `__new__`
+    # A subclass of a named tuple may have its own `__new__`, and msgspec ignores `__iter__`.
+    if "_field_defaults" in vars(kind) and "__iter__" not in vars(kind):
         if outer == () and levels_left is None:
             raise TypeError("msgspec would sort its dicts, which keep their order outside objects")
         outer = outer or ()

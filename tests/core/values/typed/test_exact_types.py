@@ -270,6 +270,17 @@ def test_both_paths_read_a_named_tuple_alike(plain):
     assert_paths_agree(Point, plain)
 
 
+def test_a_named_tuple_is_stored_in_the_order_of_its_own_iterator():
+    class Swapped(NamedTuple):
+        x: int
+        y: int
+
+        def __iter__(self):
+            return iter((self.y, self.x))
+
+    assert codec.encode_value(Swapped(1, 2)) == codec.encode_value([2, 1])
+
+
 @pytest.mark.parametrize("kind", [Any, dict[str, int]])
 def test_a_dict_in_a_named_tuple_is_not_sorted(kind):
     row = named_tuple(kind)({"b": 1, "a": 2}, 1)
