@@ -134,8 +134,9 @@ class ClusterLink:
         self._open: dict[int, PendingCall] = {}
         self._open_bytes = self._number = self._connections = 0
         self._unsent: OrderedDict[int, bytes] = OrderedDict()
-        self._deferred = {name: OrderedDict[int, bytes]() for name in WAIT_RATIOS}
-        """By name, the waits that have left `_unsent` until there is room for them."""
+        queues = {ratio: OrderedDict[int, bytes]() for ratio in WAIT_RATIOS.values()}
+        self._deferred = {name: queues[ratio] for name, ratio in WAIT_RATIOS.items()}
+        """The waits that have left `_unsent` until there is room. Equal ratios share a queue."""
         self._sent_bytes = 0
         self._is_full = False
         """Whether the unsent calls wait for room on the host."""
