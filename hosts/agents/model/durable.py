@@ -16,7 +16,6 @@ from typing import Any, Final, NamedTuple, Protocol, Self, cast, overload
 from quorate.core.calls.retry import ErrorClasses, check_classes
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.group.fingerprints import CALLER, UNKNOWN_CALLER
-from quorate.core.structures.type_guards import is_int
 from quorate.core.values.typed import Reader
 from quorate.hosts.agents.model.message import IMPLICIT
 from quorate.hosts.agents.model.names import check_durable
@@ -137,7 +136,7 @@ def check_key_limit(key_limit: object) -> int:
     """Validate `key_limit=`, and return 0 for None. Raises `UsageError`."""
     if key_limit is None:
         return 0
-    if not is_int(key_limit, 1, KEY_LIMIT_MAX_RUNS):
+    if type(key_limit) is not int or not 0 < key_limit <= KEY_LIMIT_MAX_RUNS:
         raise UsageError(
             f"key_limit= must be an integer from 1 to {KEY_LIMIT_MAX_RUNS}, not {key_limit!r:.60}"
         )

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 from quorate.core import errors
 from quorate.core.errors import AgentError, Moved, QuorateError, UsageError
@@ -31,7 +31,6 @@ from quorate.core.overload_errors import (
     OverloadTimeout,
 )
 from quorate.core.structures.tuples import maker
-from quorate.core.structures.type_guards import as_dict
 from quorate.core.values import codec
 from quorate.core.values.typed.details import DecodedValue, plain_value
 from quorate.core.values.value_checks import is_simple, writable
@@ -344,7 +343,7 @@ def error_of(parts: list[Any], depth: int = 0) -> QuorateError:
     name, text, outcome, more = parts if len(parts) == 4 else [None] * 4
     if type(name) is not str or type(text) is not str:
         return errors.OutcomeUnknown("the other host reported an error that cannot be decoded")
-    details = as_dict(more)
+    details = cast("dict[str, Any]", more) if isinstance(more, dict) else {}
     classes = TIMEOUT_REFUSALS if IS_TIMEOUT in details else _KNOWN
     error = _own_error(classes.get(name), text, outcome, details)
     if name != "AgentError" and "attributes" not in details:
