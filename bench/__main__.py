@@ -5,8 +5,6 @@ invalid argument or file, and 130 if interrupted. A missed target is not a failu
 printed even if they cannot be saved.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shlex

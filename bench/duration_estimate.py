@@ -1,7 +1,5 @@
 """Roughly estimates the duration of a benchmark run from its plan. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from quorate.bench.cases import AGENT_OPS, about_agents, client_calls

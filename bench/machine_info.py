@@ -3,8 +3,6 @@
 This shows whether two results come from comparable machines. An unavailable value is None.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import shutil

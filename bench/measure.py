@@ -3,8 +3,6 @@
 The exit code is that of `quorate bench run`.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from functools import partial

@@ -5,8 +5,6 @@ of the machine therefore affects the bursts of one round alike. Each round gives
 result is the median of those ratios with its quartiles.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from statistics import quantiles

@@ -4,8 +4,6 @@
 rough numbers.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 BURST_MAX_S = 0.4

@@ -4,8 +4,6 @@ A file with another schema version is rejected. Writes are atomic. JSON has no n
 value is null in the file and nan in memory.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from pathlib import Path

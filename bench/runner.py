@@ -4,8 +4,6 @@ A failed benchmark is recorded and the run continues. An interrupted run keeps i
 run's processes and folders are always removed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

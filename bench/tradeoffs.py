@@ -1,7 +1,5 @@
 """The command `quorate bench tradeoffs`: its options, and the table and files that it produces."""
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import functools

@@ -1,7 +1,5 @@
 """Chaos tests and the simulator: inject faults into a cluster and check the recorded history."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from quorate.chaos.experiment.records import append

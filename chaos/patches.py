@@ -1,7 +1,5 @@
 """Temporary patches to modules and classes, for injected bugs and the simulator's probes."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterable
 from contextlib import ExitStack, contextmanager
 from typing import Any

@@ -8,8 +8,6 @@ The keywords of `@pytest.mark.chaos` are the fields of `RunOptions`. In a marked
 `nemesis` and `history` are short for `chaos_cluster`, `chaos_nemesis` and `chaos_history`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import shlex

@@ -4,8 +4,6 @@ Each write is one atomic, linearizable command. `peek` reads this host's copy, f
 allow stale reads. Values are opaque bytes here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import Any, NamedTuple, NoReturn

@@ -9,8 +9,6 @@ The main base classes are:
 - `InvariantBroken`: a bug in quorate. The host stops itself because it cannot trust its state.
 """
 
-from __future__ import annotations
-
 from typing import Any, Literal
 
 Outcome = Literal["not_applied", "unknown", "applied"]

@@ -4,8 +4,6 @@ A program may catch either the timeout or the refusal. Each class keeps the name
 which is what HTTP clients and logs see.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.core import errors

@@ -6,8 +6,6 @@ A flag is on for a stable percentage of users. Changes reach all hosts within mi
 need no round trip. During a network partition, a host returns the last value it received.
 """
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 

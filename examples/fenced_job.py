@@ -7,8 +7,6 @@ believe that it is the leader, but the ledger rejects its old term. The term act
 token.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import fcntl

@@ -8,8 +8,6 @@ A user's updates run one at a time, whichever process receives them. Carts survi
 more processes, give each its own `--id`, `--port` and `--data`, and give all the same `--peers`.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import AsyncIterator
 from typing import Any

@@ -11,8 +11,6 @@ Do not add `--workers`: only one process can open a data folder. With several wo
 separately and connect each worker as a client, as `web_workers.py` does.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager

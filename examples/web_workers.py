@@ -12,8 +12,6 @@ worker connects to it as a client. Run these commands in the `examples` folder:
 With several hosts, list their admin ports: `QUORATE_ADMIN=a:7501,b:7501,c:7501`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager

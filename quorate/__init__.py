@@ -34,8 +34,6 @@ them all. The manual begins at `docs/index.md`.
 Names are imported on first use, so `import quorate` does not load LMDB or the Raft engine.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from os import environ
 from typing import TYPE_CHECKING, Any

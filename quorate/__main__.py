@@ -3,8 +3,6 @@
 It dispatches to the chaos tests, the benchmarks or the main command line.
 """
 
-from __future__ import annotations
-
 import gc
 import io
 import sys

@@ -6,8 +6,6 @@ definite answer across a leader change. Members and leaders are keys on the clie
 `docs/reference/locks.md`.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 import time

@@ -1,7 +1,5 @@
 """Finds a real Toxiproxy server for the tests, or builds it once. CI requires it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

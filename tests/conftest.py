@@ -11,8 +11,6 @@ Child processes receive Ctrl-C even if the tests run as a background job of a sh
 makes them ignore it.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

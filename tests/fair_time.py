@@ -6,8 +6,6 @@ the time during which the thread was runnable but not running. Child processes, 
 `time` directly, use the system clock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

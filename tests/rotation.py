@@ -5,8 +5,6 @@ The tests in `slow.txt` are skipped unless their part is selected. The cases of 
 selected.
 """
 
-from __future__ import annotations
-
 import os
 import zlib
 from collections import defaultdict

@@ -4,8 +4,6 @@ A scenario must leave nothing running. In virtual time, its clusters are `Virtua
 `run_real` to test sockets, files or the process itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from typing import Any

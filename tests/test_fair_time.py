@@ -1,7 +1,5 @@
 """The test clock omits exactly the time that the process spent waiting for a CPU."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The benchmarks, which the code calls questions, in the sequence in which they run."""
 
-from __future__ import annotations
-
 from quorate.bench.cases import (
     agents_failover,
     celery,

@@ -6,8 +6,6 @@ kill, agents are called continuously. Failover time runs from just before the ki
 answer from another host. A drain uses the same load and is timed until the command returns.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Any

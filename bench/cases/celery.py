@@ -1,7 +1,5 @@
 """Compares Celery's tasks per second on quorate, and on Redis with `appendfsync always`."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

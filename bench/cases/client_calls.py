@@ -4,8 +4,6 @@ A trial chooses etcd's client for each row. Its bursts also warm both systems up
 of the result. The rows of quorate's HTTP API are compared only with etcd's JSON gateway.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final

@@ -4,8 +4,6 @@ A benchmark receives a plan, the systems to measure and temporary folders. It re
 for the result file. Its processes are stopped however it ends.
 """
 
-from __future__ import annotations
-
 import random
 import shutil
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable

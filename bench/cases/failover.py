@@ -4,8 +4,6 @@ The write must begin after the kill, on either survivor, and the survivors get n
 host restarts and catches up before the next kill.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 

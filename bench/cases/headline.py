@@ -5,8 +5,6 @@ accepts writes only on its primary. Jobs and topics have three hosts of their ow
 leave background work behind.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import chain

@@ -4,8 +4,6 @@ A graph is 20 nodes in a row that each append 100 bytes to a list, and runs in a
 step waits until its checkpoint is on disk.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from quorate.bench import paired_ratios

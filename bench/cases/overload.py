@@ -4,8 +4,6 @@ Both workloads have a low capacity that does not depend on the CPU, so that the 
 offer ten times as much. Without Toxiproxy, the runner skips this benchmark.
 """
 
-from __future__ import annotations
-
 from typing import Any, ClassVar
 
 from quorate.bench.cases.context import Context

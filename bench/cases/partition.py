@@ -4,8 +4,6 @@ Links are blocked silently. Calls begin at the same moment, so the results inclu
 time. Every host calls every level at a slow fixed rate, with a deadline.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 

@@ -3,8 +3,6 @@
 Each long load has a new cluster. The comparison is paired, and uses the slow disk.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, ClassVar
 

@@ -4,8 +4,6 @@ The hosts are simulated, because one machine cannot run 64 busy processes withou
 Each cluster has its own process, and the clusters alternate by the paired method.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -3,8 +3,6 @@
 One host writes a key sequentially, from before the first read until after the last.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager

@@ -5,8 +5,6 @@ repetitions. Percentiles come from the merged histograms. Each repetition's perc
 show the spread.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.bench.cases.context import Context

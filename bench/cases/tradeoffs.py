@@ -3,8 +3,6 @@
 All links go through relays, which both delay and partition them, so no other program is needed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import string
 from collections import Counter, defaultdict

@@ -4,8 +4,6 @@ Celery's threads cannot run in virtual time, so these counts come from real proc
 the background work of the workers and the hosts.
 """
 
-from __future__ import annotations
-
 import tempfile
 from functools import partial
 from pathlib import Path

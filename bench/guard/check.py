@@ -8,8 +8,6 @@ After an intended change, update the file with `python -m quorate.bench.guard --
 test the guard itself, `--plant python` adds 20% more steps per write.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

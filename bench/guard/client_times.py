@@ -5,8 +5,6 @@ is a multiple of the time that the bare cluster needs for the same call. A loop 
 be a poor unit: what a process pays to wake up differs severalfold between machines.
 """
 
-from __future__ import annotations
-
 import math
 import tempfile
 from contextlib import AsyncExitStack

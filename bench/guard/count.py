@@ -4,8 +4,6 @@ The counts are deterministic for a given Python and code, even on a busy machine
 in C (cbor2, hashes, copies), which `tools.commits` covers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import platform

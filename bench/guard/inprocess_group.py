@@ -4,8 +4,6 @@ Everything from `await kv.put` to the applied entry on all hosts is production c
 the disk are deterministic models and nothing reads a real clock, so every run takes the same steps.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable

@@ -4,8 +4,6 @@ The counts cover all hosts, from the public call to its result. They include the
 loop, network and disks, so a change to those can also require a new baseline.
 """
 
-from __future__ import annotations
-
 from quorate.bench.guard.count import WorkCounter
 from quorate.bench.simulated.cluster import metered_cluster
 from quorate.bench.simulated.costs import SETTLE_S

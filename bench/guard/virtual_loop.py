@@ -5,8 +5,6 @@ instead of hanging. Unlike the simulator's loop, this one schedules callbacks wi
 code. The simulator's extra calls per callback would be counted as part of a write.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, cast
 

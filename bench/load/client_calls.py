@@ -3,8 +3,6 @@
 This module needs only the standard library, so it also runs in the Python of a peer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Mapping, Sized

@@ -5,8 +5,6 @@ warm-up are ignored, and failures count as errors. If nothing completes within t
 window is extended. `overhead_ns` measures the generator's own cost.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from array import array

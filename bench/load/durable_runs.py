@@ -5,8 +5,6 @@ operation and gets an equal share of its run's time, including start and end. A 
 measurement.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

@@ -5,8 +5,6 @@ decreases is a lost update, and an exception is a failed call. The time of the f
 each host is recorded. Peers run this module too, so it uses only the standard library.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

@@ -5,8 +5,6 @@ seconds fit in one small table. Merge histograms instead of averaging percentile
 peers/etcd_load/main.go computes the same buckets.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable, Mapping

@@ -5,8 +5,6 @@ in a row and then yields. Only the first call of a burst is timed, to keep the c
 the result.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from array import array

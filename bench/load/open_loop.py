@@ -6,8 +6,6 @@ charged for everything that waited, which avoids Gil Tene's "coordinated omissio
 were due but could not start count as missed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from array import array

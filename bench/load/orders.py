@@ -1,7 +1,5 @@
 """The load of the benchmark `realistic`, shared by all systems: runs that pass on an order."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

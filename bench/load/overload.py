@@ -4,8 +4,6 @@ A call counts in the window in which it ends. Counting it by its due time would 
 with the backlog that it works off after the arrivals have stopped.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -4,8 +4,6 @@ A failed call is recorded by exception type, with the time until it was raised. 
 all its calls.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable

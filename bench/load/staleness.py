@@ -5,8 +5,6 @@ read is stale if a newer version was acknowledged before the read began. Version
 during the read do not count.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple

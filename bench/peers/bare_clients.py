@@ -3,8 +3,6 @@
 Run by the harness: `python -m quorate.bench.peers.bare_clients ADDRESS`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from concurrent.futures import ThreadPoolExecutor

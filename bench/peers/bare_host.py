@@ -6,8 +6,6 @@ is fixed, and the state is a dict. There are no elections, checks, limits, histo
 Run by the harness: `python -m quorate.bench.peers.bare_host LOG ADDRESS [FOLLOWER ...]`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -7,8 +7,6 @@ places actors, so "on this host" means keys that `ActorSystem.placement` maps to
 Run by the harness, in casty's own Python: `casty_worker.py '{"id", "listen", "peers"}'`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -4,8 +4,6 @@
 Run by the harness, for Redis in a separate Python: `celery_jobs.py URL [WORKER_NAME]`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

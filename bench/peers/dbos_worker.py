@@ -6,8 +6,6 @@ It calls an async workflow of async steps directly, without a queue and with the
 Run by the harness, in a separate Python: `dbos_worker.py HOST DATABASE_URL`.
 """
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

@@ -4,8 +4,6 @@
 Run by the harness, in a separate Python: `etcd_clients.py ADDRESS`.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from base64 import b64decode, b64encode

@@ -4,8 +4,6 @@
 Run by the harness, in a separate Python: `langgraph_worker.py SETTINGS_AS_JSON`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import operator

@@ -7,8 +7,6 @@ from the tick thread. That is the fastest option, because no thread is woken per
 Run by the harness: `python -m quorate.bench.peers.pysyncobj_host SETTINGS`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

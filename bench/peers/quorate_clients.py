@@ -3,8 +3,6 @@
 Run by the harness: `python -m quorate.bench.peers.quorate_clients ADDRESS`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -8,8 +8,6 @@ process and keeps its files in the harness's folder.
 Run by the harness, in Ray's own Python: `ray_worker.py '{"folder", "hosts"}'`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -10,8 +10,6 @@ the required replicas have synced the write to disk.
 Run by the harness: `python -m quorate.bench.peers.redis_load`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Awaitable, Callable

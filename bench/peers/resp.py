@@ -5,8 +5,6 @@ sequence. An `-ERR ...` reply raises `RespError` for that command only. Invalid 
 connection and fails all pending commands.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from typing import Any, cast

@@ -3,8 +3,6 @@
 Each function returns a figure, or None if the result has no data for it.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

@@ -3,8 +3,6 @@
 A missing benchmark gives an empty list, and missing values (nan) are omitted.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any, NamedTuple
 

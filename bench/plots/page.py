@@ -4,8 +4,6 @@ The file loads nothing and runs no scripts. It follows the reader's light or dar
 prints in light colours.
 """
 
-from __future__ import annotations
-
 import html
 import re
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 A plot without data is skipped, and a message names it. The HTML file is self-contained.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple

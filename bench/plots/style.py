@@ -5,8 +5,6 @@ Ito's, for colour-blind readers, and a system keeps its colour across plots. SVG
 and the ink and grid colours are constants so that a dark theme can replace them.
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Each row is a level: when to choose it, and what it costs. Colour says how good 
 cell also shows its figure. Columns that a result lacks are omitted.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """The tables of the LangGraph and Celery back ends. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from quorate.bench.cases.langgraph import CASES

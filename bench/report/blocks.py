@@ -1,7 +1,5 @@
 """The blocks that make up a report, and their rendering as text, Markdown and HTML. No I/O."""
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import Callable, Iterable, Sequence

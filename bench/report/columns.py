@@ -1,7 +1,5 @@
 """Formats numbers, and defines the columns that several tables share. A missing value is a dash."""
 
-from __future__ import annotations
-
 import math
 
 from quorate.bench.report.blocks import Column

@@ -4,8 +4,6 @@ Only measurements present in both are compared, and differences between the mach
 ratio is marked if the ranges of the repetitions overlap, because it may then be noise.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from quorate.bench.report.blocks import Block, Lines, Table

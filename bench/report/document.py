@@ -1,7 +1,5 @@
 """Builds the whole report of a run: the machine, the systems, the sections and the ratios."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.bench.cases import QUESTIONS

@@ -1,7 +1,5 @@
 """The paired ratios and the counts that benchmarks record. No I/O."""
 
-from __future__ import annotations
-
 import math
 
 from quorate.bench.paired_ratios import Figure

@@ -1,7 +1,5 @@
 """The tables of the benchmarks `headline`, `client_calls`, `realistic` and `scaling`. No I/O."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from statistics import geometric_mean

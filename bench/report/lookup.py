@@ -1,7 +1,5 @@
 """Looks up measurements in the results of a run. A missing figure is nan. No I/O."""
 
-from __future__ import annotations
-
 import math
 from typing import Any, cast
 

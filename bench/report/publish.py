@@ -3,8 +3,6 @@
 A test checks that the pages match the result file.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

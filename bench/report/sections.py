@@ -1,7 +1,5 @@
 """Turns the results of each benchmark into a section of the report. No I/O."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any

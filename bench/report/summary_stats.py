@@ -3,8 +3,6 @@
 An empty list gives nan, never 0.
 """
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections.abc import Sequence

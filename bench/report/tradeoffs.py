@@ -1,7 +1,5 @@
 """The table of `quorate bench tradeoffs`, and the notes that explain it. No I/O."""
 
-from __future__ import annotations
-
 import math
 import textwrap
 from typing import Any

@@ -1,7 +1,5 @@
 """The benchmark process that runs simulations, so that the harness can interrupt them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

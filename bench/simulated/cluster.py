@@ -4,8 +4,6 @@ The hosts are real, and the network and the disks are models with constant delay
 is that of its callbacks. It includes the models' work, but no system calls and no LMDB.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Generator, Iterable

@@ -1,7 +1,5 @@
 """Measures what operations and idleness cost each host of a simulated cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import Generator

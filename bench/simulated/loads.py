@@ -3,8 +3,6 @@
 Every caller has its own agents, which run on hosts other than the caller's.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from itertools import cycle, islice

@@ -1,7 +1,5 @@
 """The systems under test, quorate and its peers, with a common interface."""
 
-from __future__ import annotations
-
 from quorate.bench.systems.agent_system import AgentSystem
 from quorate.bench.systems.bare import BareCluster
 from quorate.bench.systems.base import System

@@ -4,8 +4,6 @@ All systems get the same load from the same generator. Each system limits its nu
 since some need a process per agent.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from pathlib import Path
 from typing import Any, ClassVar

@@ -1,7 +1,5 @@
 """The bare cluster, whose rates show what Python, the sockets and the disk allow."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.bench.systems.base import System

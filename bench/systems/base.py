@@ -4,8 +4,6 @@ Every system gets the same `Work`. The leader is looked up before each load, so 
 stays true after an election.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from abc import abstractmethod

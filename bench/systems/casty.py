@@ -3,8 +3,6 @@
 casty runs with its defaults, on uvloop like quorate. State is in the memory of three nodes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

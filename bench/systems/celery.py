@@ -4,8 +4,6 @@ Either is the broker and the result backend, and syncs every write. As in a quor
 acknowledged after it has run, and its caller waits for its result.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from importlib.metadata import version

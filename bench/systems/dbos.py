@@ -4,8 +4,6 @@ DBOS and PostgreSQL use their defaults, so a step is synced to one disk and not 
 benchmark starts its own PostgreSQL server, which listens only on a socket in its private folder.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.bench.systems import peer_python, postgres

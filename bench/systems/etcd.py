@@ -5,8 +5,6 @@ once with `go build` into the user's cache. The results include the cost of that
 report says so.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import re

@@ -3,8 +3,6 @@
 The members are the same as in `etcd`. The clients run in a virtual environment of their own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """One process that runs LangGraph graphs, with each checkpointer. All use the same interpreter."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import replace

@@ -4,8 +4,6 @@ Listing never builds or installs anything. Peers whose `check` would do so have 
 here.
 """
 
-from __future__ import annotations
-
 import platform
 import shutil
 import subprocess

@@ -5,8 +5,6 @@ its own. An incomplete environment is rebuilt. If a requirement is unavailable, 
 to get it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A private PostgreSQL server with default settings, which listens only on a Unix socket."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pwd

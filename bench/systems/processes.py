@@ -1,7 +1,5 @@
 """What all systems under test share: starting their processes, commanding and stopping them."""
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 This module starts and stops its own Toxiproxy server, but never builds it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from quorate.bench.systems.base import Missing

@@ -6,8 +6,6 @@ throughput. The default waits up to 100 ms to fill a batch, and `appendEntriesUs
 not.
 """
 
-from __future__ import annotations
-
 import asyncio
 from importlib.metadata import version
 from typing import Any, ClassVar

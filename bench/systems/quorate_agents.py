@@ -1,7 +1,5 @@
 """quorate agents on three host processes, with default settings and an embedded load."""
 
-from __future__ import annotations
-
 from typing import Any, ClassVar
 
 from quorate.bench.systems.agent_system import AgentSystem

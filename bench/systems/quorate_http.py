@@ -1,7 +1,5 @@
 """quorate hosts with the admin API enabled, so that clients can connect."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.bench.systems.processes import HOSTS

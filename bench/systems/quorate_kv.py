@@ -1,7 +1,5 @@
 """quorate on three host processes, with default settings and an embedded load."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

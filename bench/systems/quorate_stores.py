@@ -4,8 +4,6 @@ For network partitions, links go through relays in the harness process. Other be
 relays.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from typing import Any, ClassVar

@@ -5,8 +5,6 @@ defaults, without its dashboard and usage statistics. One process (`peers/ray_wo
 stops all of Ray.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -6,8 +6,6 @@ replica's memory, which makes loss less likely but still possible. Reads come fr
 memory. Replicas get no load, because they reject writes and serve stale reads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

@@ -1,7 +1,5 @@
 """Delays every sync of the processes under test, as a cloud disk would. Needs Linux and `cc`."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tempfile

@@ -7,8 +7,6 @@ benchmark takes a backup, verifies it, and restores three data folders. Memory i
 process's `RssAnon`, sampled 100 times per second.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

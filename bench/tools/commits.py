@@ -4,8 +4,6 @@ Each ratio is this checkout's figure divided by the commit's, so less is better.
 if a ratio of CPU times exceeds the limit, and 2 if the commit cannot be measured.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import subprocess

@@ -4,8 +4,6 @@ python -m quorate.bench.tools.profile "kv.put, 1024"
 python -m quorate.bench.tools.profile "Client: get, 64"
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import subprocess

@@ -4,8 +4,6 @@
 arguments are the data folder, the source tree that quorate must come from, and the command.
 """
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

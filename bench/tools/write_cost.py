@@ -1,7 +1,5 @@
 """Compares the rates of strong writes with that of `kv.put`, on three hosts in one process."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

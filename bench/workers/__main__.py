@@ -5,8 +5,6 @@ The host has default settings. The harness starts the process with
 `HostCommands` or a subclass, and only its own module is imported.
 """
 
-from __future__ import annotations
-
 import json
 import pkgutil
 import sys

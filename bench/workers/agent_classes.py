@@ -3,8 +3,6 @@
 They are written as a user would write them, with default options unless a benchmark needs others.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

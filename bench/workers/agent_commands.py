@@ -4,8 +4,6 @@ This module needs only the standard library and the load generator, so it also r
 Python and every system is measured by the same code. A subclass implements `call(name, op)`.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Benchmark commands that call `host.agents` with its defaults, on the host's event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Any

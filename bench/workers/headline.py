@@ -1,7 +1,5 @@
 """The commands of the `headline` benchmark, which runs every kind of load on the same hosts."""
 
-from __future__ import annotations
-
 from quorate.bench.workers.agents import AgentHostCommands
 from quorate.bench.workers.stores import StoreCommands
 from quorate.bench.workers.topics import TopicCommands

@@ -3,8 +3,6 @@
 Latency is measured around the public API call, on the host's event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import cProfile

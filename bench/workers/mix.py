@@ -4,8 +4,6 @@ Each write adds 1 to its key, so that the sum of all keys shows how many updates
 command's `names` has the prefix of the keys, their number and the level of the writes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from itertools import batched

@@ -1,7 +1,5 @@
 """The runs and the counter of the benchmark `realistic`. `peers/dbos_worker` has those of DBOS."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import quorate

@@ -1,7 +1,5 @@
 """The command of the `overload` benchmark. All calls have the default deadline."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

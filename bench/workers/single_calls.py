@@ -5,8 +5,6 @@ forces deferred disk writes so that they are counted. The harness does all arith
 histograms.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict

@@ -4,8 +4,6 @@ Loads use the public API, with `eventual` as the default level. Setup and inspec
 internals. For example, `positions` and `wait_covers` read replication progress, which is private.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

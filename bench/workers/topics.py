@@ -4,8 +4,6 @@ Loads use the public API with its defaults. `placed` reports how much longer the
 take to get their positions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

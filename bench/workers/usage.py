@@ -3,8 +3,6 @@
 The functions raise `psutil.NoSuchProcess` if the process is gone.
 """
 
-from __future__ import annotations
-
 import psutil
 
 MB = 1_000_000

@@ -3,8 +3,6 @@
 A call is the application's if the code that makes it is outside the `quorate` package.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import inspect

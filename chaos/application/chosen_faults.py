@@ -1,7 +1,5 @@
 """The faults of links that a test injects itself, for chaos tests and virtual tests alike."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Collection
 from itertools import permutations

@@ -5,8 +5,6 @@ Every fault has a name and its own random generator, so that a test can be repla
 `f3` meets the first call of a `run`, and `t3` takes the application past a threshold.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Collection, Sequence

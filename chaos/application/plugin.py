@@ -3,8 +3,6 @@
 Pytest loads this module in every project, so it imports the simulator only when a test uses it.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import logging

@@ -3,8 +3,6 @@
 A new process has fresh fixtures and modules, so it does what the printed command will do.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

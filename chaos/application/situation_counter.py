@@ -1,7 +1,5 @@
 """Counts the situations that a test reaches, and checks that its deploys are invisible."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

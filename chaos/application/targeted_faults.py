@@ -5,8 +5,6 @@ eventual write to its replicas just before it acknowledges the write, so a rando
 nothing. Every fault here is one that a real cluster can suffer; only its timing is chosen.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import random

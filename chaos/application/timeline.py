@@ -1,7 +1,5 @@
 """The application's calls and the injected faults of one test, in the order of virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

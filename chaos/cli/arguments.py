@@ -1,7 +1,5 @@
 """The arguments and help of `quorate chaos`."""
 
-from __future__ import annotations
-
 import argparse
 import json
 from functools import partial

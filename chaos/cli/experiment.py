@@ -1,7 +1,5 @@
 """The commands for experiment files: `quorate chaos run FILE` and `quorate chaos example`."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

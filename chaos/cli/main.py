@@ -4,8 +4,6 @@ The codes are 0 for held (or done), 1 for broken (or an error), 2 for wrong usag
 for invalid and 130 for interrupted. Only a bug in quorate prints a traceback.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -4,8 +4,6 @@ These commands keep no state. They find the proxies through the run folder and a
 state of each link, so it does not matter which process made a partition.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

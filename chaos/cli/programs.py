@@ -1,7 +1,5 @@
 """`quorate chaos programs`: runs generated durable programs and reports those that fail."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -3,8 +3,6 @@
 A failure is reduced to the fewest faults that reproduce it, and printed with its replay command.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shlex

@@ -7,8 +7,6 @@ as quorate hosts.
 
 # pyright: reportUnknownMemberType=false, reportUnknownArgumentType=false
 # pyright: reportUnknownVariableType=false, reportUnknownParameterType=false
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ The operations and checker are those of `workloads/register.py`. PySyncObj does 
 positions, so the checker uses only the results.
 """
 
-from __future__ import annotations
-
 from typing import Any, ClassVar
 
 from quorate.chaos.workloads.register import RegisterWorkload

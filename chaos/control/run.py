@@ -3,8 +3,6 @@
 python -m quorate.chaos.control.run --nemesis isolate-leader --seconds 12 --seeds 5
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

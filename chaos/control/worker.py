@@ -3,8 +3,6 @@
 It uses the same protocol as `quorate.chaos.live.cluster.worker`, but supports no in-process faults.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

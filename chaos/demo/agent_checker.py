@@ -4,8 +4,6 @@ The checkers of the chaos workload `agents` cover the totals and the fencing tok
 adds the order of epochs, overlapping side effects, and the lines of the scribe.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import pairwise

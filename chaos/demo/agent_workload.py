@@ -7,8 +7,6 @@ line     key: the sending host; value: a number that was sent to the scribe
 lines    result: the [host, number] pairs that the scribe has received
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time

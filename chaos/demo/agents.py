@@ -3,8 +3,6 @@
 All figures are measured from the callers' side.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

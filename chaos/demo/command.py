@@ -8,8 +8,6 @@ Each has a workload that runs in the host processes (`*_workload.py`), and check
 process (`*_record.py`). The exit code is 0 only if every check passed.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

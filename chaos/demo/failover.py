@@ -1,7 +1,5 @@
 """Part one of the demo: kills the leader under full load, and verifies every acknowledged write."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

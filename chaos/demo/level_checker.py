@@ -3,8 +3,6 @@
 A guarantee counts as broken if its evidence is missing from the record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

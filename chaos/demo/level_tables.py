@@ -1,7 +1,5 @@
 """Formats the record of the consistency level scenario as tables that compare the two sides."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorate.chaos.demo.level_checker import Record, find

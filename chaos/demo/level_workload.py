@@ -3,8 +3,6 @@
 Each method calls the public API once, without retries, so that the scenario sees every error.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any, ClassVar
 

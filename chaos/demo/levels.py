@@ -1,7 +1,5 @@
 """Part two of the demo: one key at every consistency level during a network partition."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The demo's output on a terminal: a table of hosts that redraws itself. Imports rich."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

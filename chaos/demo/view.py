@@ -1,7 +1,5 @@
 """The demo's output as plain text. `terminal_view.py` extends it if rich is installed."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext

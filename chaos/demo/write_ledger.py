@@ -7,8 +7,6 @@ Invariants:
   as a second version.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any

@@ -8,8 +8,6 @@ ranges of acknowledged writes instead, in these events:
     dump   writer, items: [[n, version, id], ...], from this host's own replica
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time

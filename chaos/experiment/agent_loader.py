@@ -1,7 +1,5 @@
 """Loads the agent classes and functions that an experiment names, and validates calls."""
 
-from __future__ import annotations
-
 import inspect
 import sys
 import traceback

@@ -5,8 +5,6 @@ needs no changes, and cannot reach the cluster that it normally uses. The worker
 runs beside the program, on the host's event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

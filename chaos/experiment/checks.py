@@ -9,8 +9,6 @@ An acknowledged write survives if every host finally has it, or a write that rig
 The history is that of `workload.py`, in which a key starts with the name of its store.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ The evidence is what the program recorded, not what the cluster believes: a dead
 lease for a while, but does no work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from itertools import pairwise
 

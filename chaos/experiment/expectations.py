@@ -6,8 +6,6 @@ or stalled is excused too. Nobody is excused while that would leave no host to s
 or if the expectation names its hosts. An expectation with nothing to check is unknown.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections import Counter

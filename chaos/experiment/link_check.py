@@ -4,8 +4,6 @@ Only traffic that a condition forbids counts. A fault that is too short or too m
 is therefore never reported.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Mapping

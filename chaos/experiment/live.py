@@ -1,7 +1,5 @@
 """Runs an experiment on real host processes behind Toxiproxy."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress

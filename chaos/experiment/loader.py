@@ -1,7 +1,5 @@
 """Loads an experiment file, and reports all its mistakes before anything starts."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 import string

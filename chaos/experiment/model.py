@@ -3,8 +3,6 @@
 All values have been validated. Times are seconds since the load began, unless stated otherwise.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -4,8 +4,6 @@ In virtual time, a check shares its modules with the hosts. In real processes it
 which stay empty, so that `assert not violations` would pass whatever happened.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection, Generator, Iterable
 from contextlib import ExitStack, contextmanager

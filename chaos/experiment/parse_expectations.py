@@ -1,7 +1,5 @@
 """Parses and validates expectations, which read "strong writes resume within 2 s"."""
 
-from __future__ import annotations
-
 import difflib
 import inspect
 import math

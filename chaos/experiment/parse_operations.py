@@ -1,7 +1,5 @@
 """Parses and validates the `[[operations]]` of an experiment file."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace

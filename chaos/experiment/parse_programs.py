@@ -1,7 +1,5 @@
 """Parses and validates the keys `command`, `[clients]` and `[env]` of an experiment file."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

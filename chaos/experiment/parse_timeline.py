@@ -1,7 +1,5 @@
 """Parses and validates the timeline, whose entries read "at 5 s isolate the leader for 10 s"."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Parses the values that occur throughout an experiment file. Mistakes raise `UsageError`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Sequence
 from typing import Any, Final, cast

@@ -1,7 +1,5 @@
 """A cluster whose hosts or clients are the user's own commands; see `attach.py` for their side."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -4,8 +4,6 @@ All processes share the file and the machine's monotonic clock. A record is one 
 so a kill cannot lose it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

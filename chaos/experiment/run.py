@@ -1,7 +1,5 @@
 """What live and virtual runs of an experiment share: the options, the verdict and the results."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The text of an experiment file: its values, the line of each, and the mistakes found in it."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from bisect import bisect_left

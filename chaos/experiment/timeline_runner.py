@@ -8,8 +8,6 @@ The events are those of `nemesis.py`. They also have `id`, which links an end to
 `text`, which says what the fault means. An action that cannot be applied is reported as `skipped`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Evaluates the expectation "module:function holds", the user's check of calls or records."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import sys

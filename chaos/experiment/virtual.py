@@ -1,7 +1,5 @@
 """Runs an experiment in the simulator. The same experiment and seed give the same history."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """The process of one host of a live experiment: `cluster/worker.py` with the operation mix."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -6,8 +6,6 @@ not hidden by the writes that follow it. An operation's witness is the rank of t
 wrote or read; see `checks.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence

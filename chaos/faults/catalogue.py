@@ -4,8 +4,6 @@ A name is never reused for another fault. The simulator draws from its faults in
 stored seeds depend on it.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal, NamedTuple
 
 from quorate.chaos.faults import partitions

@@ -3,8 +3,6 @@
 Stored seeds depend on the random draws of each shape, so those must not change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import permutations
 from random import Random

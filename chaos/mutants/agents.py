@@ -1,7 +1,5 @@
 """Injected bugs in agents: activation, leases, names, messages, moves and streams."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial

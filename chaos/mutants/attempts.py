@@ -1,7 +1,5 @@
 """Injected bugs in the retry policy and in cluster time, which the workload `attempts` detects."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.chaos.mutants.mutant import Mutant, do_nothing

@@ -3,8 +3,6 @@
 Live workers import this module, so it imports the simulator only when `virtual_mutants` is called.
 """
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 
 from quorate.chaos.mutants import (

@@ -1,7 +1,5 @@
 """Injected bugs in leases, rate limits, barriers, shared locks, fences and shards."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from math import inf
 from typing import Any

@@ -1,7 +1,5 @@
 """Injected bugs in backup, recovery and the handling of rolled back disks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -5,8 +5,6 @@ the violation is of a kind that the bug should cause. Without names, all bugs ar
 takes about 25 s each. `--table chaos/mutants/README.md` updates the table of results.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

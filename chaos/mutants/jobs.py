@@ -1,7 +1,5 @@
 """Injected bugs in job queues."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Injected bugs that let a level choose a key's value, which the subject `levels` detects."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.chaos.mutants.mutant import do_nothing, mutant

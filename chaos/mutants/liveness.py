@@ -1,7 +1,5 @@
 """Injected bugs that let a slow host harm the others, which the subject `liveness` detects."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorate.chaos.mutants.agents import expire_without_a_majority

@@ -4,8 +4,6 @@ Every host makes the same mistake, so state digests do not reveal it. The except
 table that is not saved, whose test turns digests off.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Injected bugs in exactly-once delivery."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Any

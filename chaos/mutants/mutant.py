@@ -4,8 +4,6 @@ A mutant breaks one rule of the product by patching its modules before a `Host` 
 product has no switch for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Injected bugs that let a message pass a guaranteed tell."""
 
-from __future__ import annotations
-
 from quorate.chaos.mutants.mutant import do_nothing, mutant
 from quorate.hosts.agents.messaging.tell_queues import TellQueues
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages

@@ -1,7 +1,5 @@
 """An injected bug that removes the admission rule, which the subject `overload` detects."""
 
-from __future__ import annotations
-
 from quorate.chaos.mutants.mutant import Mutant, do_nothing
 from quorate.core.calls.admission import Admission
 

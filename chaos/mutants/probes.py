@@ -1,7 +1,5 @@
 """Workloads for injected bugs that the standard workloads cannot detect. All pass without a bug."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.workloads.agents import TELLERS, AgentsWorkload

@@ -3,8 +3,6 @@
 Each names the promise that it breaks, from `PROMISES` in `chaos/virtual/programs/checker.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextvars import Context

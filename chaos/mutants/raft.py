@@ -3,8 +3,6 @@
 Codes such as S1 are names for `--plant`.
 """
 
-from __future__ import annotations
-
 import operator
 import shutil
 import time

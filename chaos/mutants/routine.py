@@ -1,7 +1,5 @@
 """An injected bug that makes a deploy harm work, which the subject `routine` detects."""
 
-from __future__ import annotations
-
 from quorate.chaos.mutants.mutant import Mutant, do_nothing
 from quorate.hosts.runs.step_gate import StepGate
 

@@ -1,7 +1,5 @@
 """Injected bugs in durable runs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

@@ -3,8 +3,6 @@
 They exist only in virtual time, and importing them imports the simulator.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import zlib

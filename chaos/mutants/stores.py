@@ -1,7 +1,5 @@
 """Injected bugs in the stores: sessions, staleness bounds, replication, durability and merges."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Injected bugs in topics, one for each invariant."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -7,8 +7,6 @@ Invariants:
 - The output of a killed child is read up to its last complete line.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import itertools

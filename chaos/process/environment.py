@@ -1,7 +1,5 @@
 """The environment of a child process."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The errors of the test harness itself, as opposed to those of the system under test."""
 
-from __future__ import annotations
-
 from quorate.core.errors import QuorateError
 
 

@@ -12,8 +12,6 @@ and are never retried. Each gets one answer, except `stop`. The end of input mea
 worker outlives its parent.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any, cast
 

@@ -3,8 +3,6 @@
 This module needs only the standard library, so it also runs in the Python of a benchmark peer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import io

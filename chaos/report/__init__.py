@@ -5,8 +5,6 @@ phone. Red marks violations and cut links, violet unknown outcomes, and amber re
 has a matching shape or pattern. All drawings are bounded, so a page stays under 3 MB.
 """
 
-from __future__ import annotations
-
 from quorate.chaos.report.page import write_report
 from quorate.chaos.report.png import write_png
 

@@ -1,7 +1,5 @@
 """Draws availability and link faults as strips over time, using patterns as well as colours."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import groupby

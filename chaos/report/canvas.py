@@ -3,8 +3,6 @@
 All charts put a given time at the same x position, so that one cursor line can cross them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A call counts towards throughput and availability at the time of its response. I
 latency at its start, so that a call that waited through a fault appears where the fault began.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

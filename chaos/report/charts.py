@@ -1,7 +1,5 @@
 """Draws the throughput and latency charts from the numbers in `chart_data.py`."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 

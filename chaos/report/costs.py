@@ -5,8 +5,6 @@ each other, so the other measures come from the hosts' conflict feeds. A workloa
 the operation `conflicts`, which has no key and returns the [key, value] pairs that lost.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field

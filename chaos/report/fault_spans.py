@@ -3,8 +3,6 @@
 An ordered pair (a, b) is the link that carries messages from a to b.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise

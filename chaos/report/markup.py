@@ -4,8 +4,6 @@ Any string that is not `Markup` is escaped. Concatenation yields a plain string 
 shows up as visible text instead of injecting markup.
 """
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ Hosts keep their positions on a circle. A cut link is a dashed line with a cross
 recognizable without colour.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

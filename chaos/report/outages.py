@@ -10,8 +10,6 @@ only if it is much longer than the calls that succeed under the same faults. The
 outage only if every host that was called meanwhile has one.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Assembles the sections of the report into one self-contained HTML file."""
 
-from __future__ import annotations
-
 from functools import cache
 from pathlib import Path
 from typing import Literal

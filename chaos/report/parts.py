@@ -3,8 +3,6 @@
 Every figure requires a title and alternative text.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Sequence
 

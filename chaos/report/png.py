@@ -3,8 +3,6 @@
 The browser gets a temporary profile and a deadline, and its processes are always stopped.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -4,8 +4,6 @@ A value that was not measured is None, never 0. For example, a fault that ended 
 has no throughput recovery time of its own.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ A killed test can leave truncated lines, unordered events and no verdict. Such d
 or repaired, and listed in `notes` so that the report does not hide them.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

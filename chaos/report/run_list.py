@@ -1,7 +1,5 @@
 """Renders the list of test runs, and the page that follows the latest one."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -3,8 +3,6 @@
 Each chart has a summary computed from the same data, which also mentions any sampling.
 """
 
-from __future__ import annotations
-
 import statistics
 from collections import Counter, defaultdict
 from collections.abc import Sequence

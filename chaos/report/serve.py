@@ -4,8 +4,6 @@ It never changes a run folder. It listens only on loopback, accepts only loopbac
 `Host` header, and serves only the known files of a run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

@@ -3,8 +3,6 @@
 A run without a recorded verdict is shown as unknown.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """Divides time into buckets of a round width, so that charts stay small for any history."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ A verdict's operations are matched to the history by process and start time, bec
 fields are present in every verdict.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

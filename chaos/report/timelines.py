@@ -3,8 +3,6 @@
 An operation of the counterexample has the same number in every chart and in the text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from quorate.chaos.report import units

@@ -1,7 +1,5 @@
 """Formats numbers for the report."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The copies that a running host makes for a backup, kept on its simulated disk."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from pathlib import Path

@@ -4,8 +4,6 @@ The product's own code makes the backup, writes the new data folders and edits t
 This module replaces only files, the clock and random IDs.
 """
 
-from __future__ import annotations
-
 import io
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The simulator's subjects, and the injected bugs that they must detect."""
 
-from __future__ import annotations
-
 from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.virtual.agents.subject import AgentsSubject
 from quorate.chaos.virtual.attempts.subject import AttemptsSubject

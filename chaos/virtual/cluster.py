@@ -5,8 +5,6 @@ process on it (see `processes.py`) and its own clock. The test makes its calls t
 host, so faults may partition that host but never kill or pause it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

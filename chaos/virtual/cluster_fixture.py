@@ -1,7 +1,5 @@
 """The `quorate_cluster` fixture in virtual time: `@pytest.mark.quorate(virtual=True)`."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import math

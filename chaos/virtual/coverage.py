@@ -4,8 +4,6 @@ A batch that never reaches a situation says nothing about the code that handles 
 it in `REQUIRED` and call `world.reached(name)` where it occurs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 REQUIRED: dict[str, int] = {

@@ -4,8 +4,6 @@ As with LMDB, a crash keeps everything that was committed, and all or none of th
 A snapshot or a state generation survives completely or not at all. Nothing else outlives a process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable

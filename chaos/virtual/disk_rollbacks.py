@@ -7,8 +7,6 @@
 None of them may lose a write that another host has.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Dormant agents for the simulator's subjects, and the low limits at which a few count as many."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Derives the options of a simulated run from its seed. Equal seeds give equal options."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Any

@@ -8,8 +8,6 @@ histories and caches are shortened so that they fill early. The exit code is 0 i
 more than 10% from the second quarter of the run to the last.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

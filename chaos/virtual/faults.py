@@ -4,8 +4,6 @@ Each fault takes effect immediately and schedules its own repair. Faults may ove
 fault makes all random choices with its own generator.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Collection, Sequence
 from functools import partial

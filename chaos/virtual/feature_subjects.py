@@ -4,8 +4,6 @@ They use fewer clients and agents than a test on real processes, and shorter tim
 beside each other in the subject `mixed`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import suppress

@@ -5,8 +5,6 @@ Older objects, such as a test runner's, are not scanned. The unfinished coroutin
 processes are closed without warnings.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 import warnings

@@ -4,8 +4,6 @@ An agent has at most one activation, and a lock or election has no more holders 
 checks change nothing, and count only leases that their own host still considers valid.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.chaos.patches import Change

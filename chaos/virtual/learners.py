@@ -1,7 +1,5 @@
 """Non-voting members of a simulated cluster. They join once the voters have elected a leader."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from quorate.chaos.virtual.machine import Machine

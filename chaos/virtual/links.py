@@ -4,8 +4,6 @@ It keeps the contract of `core.wire.links`, including the handshake. Both sides 
 either may refuse the other, and no message is delivered before the handshake.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, cast
 

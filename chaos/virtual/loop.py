@@ -5,8 +5,6 @@ scheduled. The loop ends with its process, and pending tasks then never resume. 
 clock and does no I/O.
 """
 
-from __future__ import annotations
-
 import asyncio
 from asyncio import events
 from collections.abc import Callable, Coroutine, Generator, Iterator

@@ -5,8 +5,6 @@ The host is built by its normal constructor, and reaches the machine only throug
 nothing until it is resumed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Coroutine

@@ -5,8 +5,6 @@ configuration excludes the host, and only once none of its old messages can be i
 then joins as a new member. When the faults end, all hosts are made voters again.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Coroutine
 from typing import Any

@@ -5,8 +5,6 @@ run can therefore be repeated without some faults, and the others still make the
 faults themselves are in `faults.py`.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ bytes, as TCP retransmission would, until it is unblocked or closed. Bytes from 
 may arrive late, alongside those of a new one.
 """
 
-from __future__ import annotations
-
 import random
 import zlib
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """The options of a simulated run. Equal options give identical runs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any

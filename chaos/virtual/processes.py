@@ -7,8 +7,6 @@ After a kill, the host's own tasks still wind down, so that calls from the test 
 A task that is inside user code is marked as cancelled instead, and its code is never resumed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import inspect

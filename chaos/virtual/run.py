@@ -1,7 +1,5 @@
 """Drives one simulated run through its phases: start, faults, repair, healing and checking."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Literal

@@ -3,8 +3,6 @@
 A `BatchOptions` and a seed give the same run in any process. Reports are returned in seed order.
 """
 
-from __future__ import annotations
-
 import random
 import signal
 import time

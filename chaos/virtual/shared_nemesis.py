@@ -1,7 +1,5 @@
 """The nemesis of a `VirtualCluster`, whose hosts share one event loop with the test."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Mapping, Sequence
 

@@ -4,8 +4,6 @@ A smaller run keeps the seed and the random generators of the remaining faults. 
 finds the same kind of violation.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The functions themselves are redirected, not their names. A reference that was t
 `from time import time` or as a `default_factory`, therefore follows too, and no class is replaced.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import random

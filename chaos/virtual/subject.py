@@ -1,7 +1,5 @@
 """The base class of subjects. A subject is a workload for the simulator, with its checkers."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 

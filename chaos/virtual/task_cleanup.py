@@ -4,8 +4,6 @@ Otherwise the garbage collector runs its `finally` blocks at some later time, in
 is running then, which may belong to another test.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Coroutine, Generator, Iterable

@@ -4,8 +4,6 @@ Each looks for a victim in the running hosts, and does nothing if there is none.
 """
 # pyright: reportPrivateUsage=false
 
-from __future__ import annotations
-
 import random
 from functools import partial
 from itertools import chain

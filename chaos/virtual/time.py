@@ -5,8 +5,6 @@ scheduled. A host's clock may run fast or slow. A paused host runs nothing until
 events of a killed host never run. No real clock or randomness is used.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 import sys

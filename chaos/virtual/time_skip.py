@@ -6,8 +6,6 @@ before the application's next deadline, and simulates from there until the clust
 """
 # pyright: reportPrivateUsage=false
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping
 from functools import cache

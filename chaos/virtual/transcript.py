@@ -4,8 +4,6 @@ A line must depend only on the seed. It must not contain memory addresses or rea
 the iteration order of a set.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 from collections.abc import Callable

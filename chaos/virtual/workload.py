@@ -4,8 +4,6 @@ The phases are setup, load under faults, healing, final reads and the workload's
 history passes through JSON, as it does between real processes, and its times are true virtual time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

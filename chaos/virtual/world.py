@@ -4,8 +4,6 @@ The seed determines everything that happens. In every run, an uncaught exception
 stops without cause counts as a finding (an invariant violation).
 """
 
-from __future__ import annotations
-
 import logging
 import random
 import re

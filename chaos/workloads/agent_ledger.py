@@ -3,8 +3,6 @@
 The workloads `messages` and `runs` start such agents on demand, move them, and read their books.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any

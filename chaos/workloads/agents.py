@@ -4,8 +4,6 @@ Each turn runs once, and its result gives the order of turns. The external resou
 effect of a superseded epoch. When an owner stops, its children stop on every host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, ClassVar
 

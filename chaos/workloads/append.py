@@ -4,8 +4,6 @@ A transaction reads the lists that it appends to, and writes them in one `txn` t
 versions. Elements are unique, so a list reveals its own history (Kingsbury & Alvaro, Elle, 2020).
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.workloads.workload import CALL_S, Workload

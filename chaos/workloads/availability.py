@@ -4,8 +4,6 @@ Time in which a host was paused does not count; it is detected by the silence of
 clients. The length of an outage appears in the report, but does not affect the verdict.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, ClassVar

@@ -4,8 +4,6 @@ It shares its checker with the simulator. Every failed call weakens the check of
 clients use a new barrier every second.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import TYPE_CHECKING, ClassVar
 

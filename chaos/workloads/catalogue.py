@@ -1,7 +1,5 @@
 """All workloads by name. A workload's module is imported only when it is used."""
 
-from __future__ import annotations
-
 from quorate.chaos.workloads.workload import Workload
 from quorate.core.errors import UsageError
 from quorate.core.system.class_loader import load_class

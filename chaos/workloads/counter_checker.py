@@ -4,8 +4,6 @@ No two increments return the same total, and a later one returns a higher total.
 least the total acknowledged before it began, and at most the increments requested by its end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from quorate.chaos.workloads.fencing_checker import with_highest_grant

@@ -3,8 +3,6 @@
 Acknowledged updates must survive, observed removals must persist, and replicas must converge.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, ClassVar, cast
 
 from quorate.chaos.workloads.workload import CALL_S, Workload

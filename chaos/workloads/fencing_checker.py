@@ -3,8 +3,6 @@
 It does not check that tokens were granted, because no client records the epochs of agents.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The part of the workload `jobs` that checks keys, expiry, bulk puts and jobs of turns."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, ClassVar

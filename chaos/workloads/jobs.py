@@ -4,8 +4,6 @@ A worker uses its token as the result, so each result identifies its worker. At 
 finishes the remaining jobs and reads all results. Some clients run `job_options.py` instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ Terms are fencing tokens. A linearizable read must find a leased key while its h
 the lease, and must not find it after the lease is revoked.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, ClassVar
 
 from quorate.chaos.workloads.locks import hold

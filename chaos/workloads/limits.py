@@ -4,8 +4,6 @@ It shares its checker with the simulator, which works because all processes use 
 clock. The verdict is unknown if no limit was ever half used.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, ClassVar
 
 from quorate.chaos.virtual.coordination.checker import Take, fullest, total

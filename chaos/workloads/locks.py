@@ -4,8 +4,6 @@ Tokens must increase with each grant, and the resource must never accept a lower
 allows two clients to believe that they hold a lock, because only fencing makes locks safe.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.workloads.workload import CALL_S, Workload

@@ -4,8 +4,6 @@ Each agent records what it sent and received in its book, in the same turn. The 
 whether each message was handled once, in order, and only if its turn committed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterator, Mapping

@@ -4,8 +4,6 @@ As `docs/reference/stores.md` states, strong operations are linearizable among t
 reads return only written values, and all hosts converge after healing.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, ClassVar
 
 from quorate.chaos.workloads.workload import CALL_S, Workload, part

@@ -4,8 +4,6 @@ Epochs are fencing tokens. They increase with each binding of a name, and each h
 external resource never accepts a lower epoch, and a linearizable lookup is never stale.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar
 

@@ -1,7 +1,5 @@
 """Checks that a call whose error said `not_applied` had no effect."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 
 from quorate.consistency.check.history import History, Operation

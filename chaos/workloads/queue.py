@@ -4,8 +4,6 @@ Acknowledged messages must be handled exactly once, and refused ones never. Each
 must be handled in order.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from functools import partial

@@ -4,8 +4,6 @@ Values are unique, and each write records its log position. Clients move to new 
 history grows too long to check.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.workloads.workload import CALL_S, Workload

@@ -4,8 +4,6 @@ Steps that are turns write to the agent's book. An external step records its sta
 before it continues, so no kill can hide it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence

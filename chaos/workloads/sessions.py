@@ -7,8 +7,6 @@ The guarantees are read-your-writes, monotonic reads, monotonic writes and write
 (Terry et al. 1994).
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, ClassVar, cast
 

@@ -4,8 +4,6 @@ The final set must contain every acknowledged element once, and only attempted e
 element is its own key, and a set is read as a range. Counters use compare-and-set.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, ClassVar
 
 from quorate.chaos.workloads.workload import CALL_S, Workload, part

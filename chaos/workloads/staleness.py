@@ -4,8 +4,6 @@ Each key has one writer that writes 1, 2, 3 and so on, so a value shows how fres
 at time T must reflect all writes acknowledged before T minus the bound and the clock error.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, ClassVar
 
 from quorate.chaos.workloads.workload import CALL_S, Workload

@@ -5,8 +5,6 @@ what it received and published, updated in the same turn. Watches carry their cu
 host. A member of the consumer group records its work before it marks the message as done.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The base class of workloads, which define the client operations and checkers of a chaos test."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar
 

@@ -10,8 +10,6 @@ Invariants:
   cancelled on lease loss before another can start.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

@@ -5,8 +5,6 @@ takes effect. A flight is attached to its host's lease. Once it has been invalid
 its result can no longer be stored.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ However the computation ends (value, exception, cancellation or lease loss), its
 is removed or queued for removal. Other callers therefore never wait for a dead computation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

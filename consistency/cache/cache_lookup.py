@@ -4,8 +4,6 @@ The record must exist and be unexpired, and no dependency may have changed since
 began. The caller has already waited for the read level.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple

@@ -4,8 +4,6 @@ Events arrive complete and in order, so a caller learns how the specific computa
 has ended. If the history was compacted, all callers look again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass

@@ -1,7 +1,5 @@
 """The open caches of one host, by name. Each name has one cache with one set of options."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

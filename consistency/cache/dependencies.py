@@ -4,8 +4,6 @@ Strong writes are visible in every host's copy of the group's state, and `cache_
 those. Eventual updates reach only the key's owners, so a host that is not one of them has to ask.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 

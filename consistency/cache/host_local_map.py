@@ -1,7 +1,5 @@
 """Implements `store.local`, an in-memory map that is not replicated or persisted."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

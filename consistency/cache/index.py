@@ -5,8 +5,6 @@ entry that predates the opening of the cache starts at its age in cluster time. 
 apply to the whole cache. Recency reflects this host's reads and all hosts' writes.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import OrderedDict
 from typing import NamedTuple

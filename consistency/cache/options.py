@@ -1,7 +1,5 @@
 """The options of a cache, and the validation of its names, keys and dependencies."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable

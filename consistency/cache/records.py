@@ -4,8 +4,6 @@ An entry holds everything needed to decide whether it may be served, including t
 dependency before the computation. An undecodable record counts as a miss, not as an error.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import Refused, UsageError

@@ -1,7 +1,5 @@
 """Implements `store.shared` and `store.persistent`, views of a store with preset durability."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Generic, Protocol, Unpack
 

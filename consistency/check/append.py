@@ -11,8 +11,6 @@ The edges are `ww` (appended after), `wr` (read the write), `rw` (missed the wri
 (real-time order). A transaction with an unknown outcome counts only if its writes were observed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise

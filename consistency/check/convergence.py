@@ -14,8 +14,6 @@ seen an earlier completed add on the same host or in the same session. It has al
 of an element that its host had already returned. For counters, see `sets_and_counters`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field

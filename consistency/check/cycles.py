@@ -4,8 +4,6 @@ The names are from Adya 1999. G0 has only `ww` edges, G1c also `wr` edges, G-sin
 edge, and G2 several. The suffix `-realtime` marks a cycle that also needs `rt` edges.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from quorate.consistency.check.graph import Edge, Graph

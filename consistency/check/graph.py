@@ -3,8 +3,6 @@
 Strongly connected components use an iterative form of Tarjan 1972.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice

@@ -6,8 +6,6 @@ flight. The order of events defines real-time order, and times only give the dis
 follows Herlihy & Wing 1990 and Jepsen (invoke, ok, fail, info).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from operator import attrgetter

@@ -4,8 +4,6 @@ An invalid line or unknown field is an error that names the line. The exception 
 a crash has truncated: it is skipped and reported, and its operation counts as unknown.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from typing import Any, Literal, NoReturn

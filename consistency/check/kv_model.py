@@ -13,8 +13,6 @@ is 0 for a missing key and increases by 1 with each put. A missing result is not
 `get`. Keys that are linked by transactions are checked together, and all others separately.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from operator import eq, gt, lt, ne
 from typing import Any

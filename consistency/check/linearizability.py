@@ -8,8 +8,6 @@ the recorded (term, index) witness, then the model's quick checks, and then a se
 incorrect witness is reported even if another order is valid. An exhausted budget gives `unknown`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import chain

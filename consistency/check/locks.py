@@ -7,8 +7,6 @@ accepted. Mutual exclusion itself is not checked, because leases can expire whil
 running.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Sequence
 from itertools import pairwise

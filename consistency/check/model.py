@@ -1,7 +1,5 @@
 """The interface between the linearizability checker and a sequential model."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import repeat
 from typing import NamedTuple, Protocol

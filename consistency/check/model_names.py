@@ -1,7 +1,5 @@
 """The names and descriptions of the models, in a module that is cheap to import for `--help`."""
 
-from __future__ import annotations
-
 MODELS: dict[str, str] = {
     "register": "read, write and cas per key: linearizable",
     "append": "lists, transactions of append and r: strictly serializable",

@@ -1,7 +1,5 @@
 """Runs a checker by the name of its model. To add a model, list it here and in `model_names.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ A write is replaced by a write whose `versions` cover its `dot`. A write that wa
 either be a final value or be in the conflict feed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Sequence
 
 from quorate.consistency.check.history import Key, Operation

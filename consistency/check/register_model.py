@@ -4,8 +4,6 @@
 starts as None. An unknown operation may take effect at any time after its invocation, or never.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

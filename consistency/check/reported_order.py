@@ -5,8 +5,6 @@ does not. It is `absent` if a successful operation has no witness, or if two upd
 position. A read is ordered after all updates with its index.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from itertools import pairwise

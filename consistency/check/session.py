@@ -13,8 +13,6 @@ that it saw (`version_vectors.py`). Only operations with a session and a level i
 checked.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ updates invoked before it ended. At a strong level, it must also show those ackn
 began.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 from typing import Any, cast

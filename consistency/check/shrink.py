@@ -4,8 +4,6 @@ The method is delta debugging (Zeller & Hildebrandt, "Simplifying and Isolating 
 Input", 2002).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 

@@ -9,8 +9,6 @@ argument may override it, as in {"ms": 200, "versions": 10}. Its "unreachable": 
 the writes of those actors. `version_vectors.py` determines what each read saw.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from itertools import accumulate
 

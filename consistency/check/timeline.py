@@ -1,7 +1,5 @@
 """Renders a history as a plain-text timeline, with one line per operation."""
 
-from __future__ import annotations
-
 from quorate.consistency.check.history import NEVER, History, Operation, describe
 from quorate.core.structures.text_table import table_lines
 

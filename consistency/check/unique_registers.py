@@ -9,8 +9,6 @@ zone (the end precedes the start), the register must have held that value. Forwa
 must not overlap, and no other cluster may lie inside one.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Sequence
 from dataclasses import dataclass

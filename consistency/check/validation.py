@@ -1,7 +1,5 @@
 """Validates the arguments and results of operations. Invalid values raise `MalformedHistory`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.consistency.check.history import MalformedHistory, Operation

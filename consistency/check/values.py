@@ -4,8 +4,6 @@ Values are compared as JSON, so `true` differs from 1. The checkers have their o
 so that they do not depend on the code that they check.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Hashable, Mapping
 from typing import Any, cast

@@ -3,8 +3,6 @@
 `unknown` is never a pass. A history with nothing to check is also `unknown`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal

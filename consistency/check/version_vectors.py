@@ -10,8 +10,6 @@ its acknowledged writes support:
 A read without versions has seen the write whose value it returned, if that value is unique.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Sequence
 from typing import Literal
 

@@ -12,8 +12,6 @@ and a bit mask, so it stays small in long histories. Unknown operations have a s
 tried last.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any, NamedTuple

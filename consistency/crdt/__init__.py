@@ -8,8 +8,6 @@ The wire form is `[code, context, body]`. The context lists each actor once, as 
 index, and to sequence numbers as offsets down from the actor's highest.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from quorate.consistency.crdt import counters, maps, registers, sequences, sets

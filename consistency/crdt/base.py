@@ -8,8 +8,6 @@ are needed, and any mix of deltas and full states joins to the same result.
 Source: Almeida, Shoker, Baquero, "Delta State Replicated Data Types" (2018), sections 7 and 8.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Final, Self

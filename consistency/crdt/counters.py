@@ -11,8 +11,6 @@ reset entry is removed by its actor at the next increment, because only that act
 later version is in transit.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any, ClassVar, Self

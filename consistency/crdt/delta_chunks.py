@@ -7,8 +7,6 @@ is removed from a map by a reset, so those resets come last too. An interrupted 
 from the receiver's causal context.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from itertools import batched

@@ -5,8 +5,6 @@ with an index overrides both. The cost of a join depends on the other side's siz
 of the contexts, so merging a delta does not scan a large store.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, MutableMapping
 from itertools import batched
 from typing import Any, ClassVar, Self

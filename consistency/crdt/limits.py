@@ -4,8 +4,6 @@ An operation that exceeds a limit raises `LimitExceeded` and changes nothing. A 
 rejected, because two replicas may each have reached a limit independently.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 COLLECTIONS: Final = frozenset(("sequence", "or_map", "or_set", "g_set", "two_phase_set"))

@@ -9,8 +9,6 @@ affects all keys. Only a locally created delta (`fresh`) includes `touched` in i
 because a decoded delta that becomes a host's state must encode like a state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, MutableMapping, Sequence
 from itertools import batched
 from typing import Any, ClassVar, Self

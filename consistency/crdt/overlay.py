@@ -1,7 +1,5 @@
 """A mapping that records changes on top of another mapping, which it never modifies."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, MutableMapping
 
 

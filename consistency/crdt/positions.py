@@ -14,8 +14,6 @@ position strings for runs as the unit of nesting. Ranks and keys are spaced, so 
 at one spot adds one level per about 32 halvings.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 Place = tuple[int, ...]

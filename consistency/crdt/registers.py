@@ -5,8 +5,6 @@ are shown. A reset therefore removes only what it has seen. That also holds for 
 which shows the greatest (stamp, actor, seq) but keeps the others.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Mapping
 from typing import Any, ClassVar

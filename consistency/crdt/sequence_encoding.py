@@ -13,8 +13,6 @@ A rank or key that is a multiple of 2**32 is written as twice the factor, and an
 1. A key step of 2**32 is written as 0, and the rare step of 0 as 2**32.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import batched
 from typing import Any, Final

@@ -5,8 +5,6 @@ dot. `set` replaces the item's dots with a new one. Of concurrent `set` calls th
 shown, and a `set` survives a concurrent deletion. Deleted items leave no tombstones.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Mapping, MutableMapping
 from collections.abc import Sequence as Items

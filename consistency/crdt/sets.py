@@ -5,8 +5,6 @@ one, so an element exists while some add of it has not been seen by a removal. T
 a list sorted by those bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, MutableMapping, Sequence
 from hashlib import blake2b
 from typing import Any, ClassVar, Self

@@ -4,8 +4,6 @@ Equal values must have equal bytes, so dict keys are sorted before encoding. The
 data is always validated. Value bytes are passed on unchanged and are decoded only when read.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from contextlib import suppress

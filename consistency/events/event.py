@@ -9,8 +9,6 @@ same events. It respects causality, because a host's clock advances past every s
 receives. A version of a log maps each strand to the number of its last included event.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, Generic, NamedTuple, cast
 

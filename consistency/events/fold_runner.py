@@ -3,8 +3,6 @@
 The result always equals a fold of all events. A missing or unreadable snapshot only costs time.
 """
 
-from __future__ import annotations
-
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import Any

@@ -7,8 +7,6 @@ Invariants:
   strand, and otherwise starts a new one.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections.abc import Callable

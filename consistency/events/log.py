@@ -1,7 +1,5 @@
 """The public API of an event log, as returned by `store.events(name)`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing
 from typing import Any, Literal, NamedTuple

@@ -1,7 +1,5 @@
 """The interface through which an event log uses its store. `store_adapter.py` implements it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple, Protocol
 

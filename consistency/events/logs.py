@@ -4,8 +4,6 @@ A strand must have a single writer, so all `EventLog` objects with one name shar
 The parts of up to `LOGS_KEPT` recently opened logs stay cached.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from weakref import WeakValueDictionary
 

@@ -3,8 +3,6 @@
 A wake-up carries no data, and is not lost if it occurs between a read and the next wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

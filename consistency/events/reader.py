@@ -1,7 +1,5 @@
 """Reads an event log in order, with each event ID once."""
 
-from __future__ import annotations
-
 import heapq
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, Mapping

@@ -6,8 +6,6 @@ events sort after those that it includes. A late event after a network partition
 unusable, but never makes a result wrong.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple

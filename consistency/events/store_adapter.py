@@ -1,7 +1,5 @@
 """Keeps event logs in a store. `log_storage.LogStorage` documents the methods."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

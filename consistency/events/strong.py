@@ -5,8 +5,6 @@ changed. Waiting appends of one host are batched. Event IDs are stored permanent
 an ID are idempotent without a time limit.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ what the receiver has already seen. An interrupted transfer therefore resumes wh
 one new element of a large set costs only that element.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -5,8 +5,6 @@ malformed message is counted and raised, and changes nothing. All messages are s
 priority.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any

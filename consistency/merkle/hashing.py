@@ -1,7 +1,5 @@
 """Brings the digest trees of many stores up to date without holding the event loop."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass

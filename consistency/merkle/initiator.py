@@ -5,8 +5,6 @@ Requests are idempotent and may be resent, and late or duplicate responses are i
 ends exactly once, and its report is complete only if every step succeeded.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass

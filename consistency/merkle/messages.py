@@ -27,8 +27,6 @@ A large state is transferred in parts, each a valid state, by `push` or `part`. 
 (true) in `list`, in `pull` and in the response to `roots`, and `left` (0) beside `long`.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable, Iterable
 from typing import Any, cast

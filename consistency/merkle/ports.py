@@ -1,7 +1,5 @@
 """The replica interface that an exchange uses. `consistency/replica` implements it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 

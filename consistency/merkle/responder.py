@@ -5,8 +5,6 @@ session and an exchange can be restarted at any point. A push is answered once i
 the number of waiting pushes per peer is limited. A malformed request raises and changes nothing.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import Counter
 from collections.abc import Callable

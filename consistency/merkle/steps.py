@@ -9,8 +9,6 @@ safe, because a later state always contains the state that existed at the start.
     For a large state: FetchStep, then SendStep -> ContextStep -> UploadStep.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Protocol

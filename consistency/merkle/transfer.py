@@ -4,8 +4,6 @@ This host first merges and syncs the peer's states, and only then sends what the
 It therefore never sends a state that the peer's has superseded.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import deque
 from collections.abc import Iterable, Sequence

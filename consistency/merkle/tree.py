@@ -11,8 +11,6 @@ the buckets are recomputed lazily, for changed pages only. The design is that of
 trees (DeCandia et al., 2007), with a fixed shape.
 """
 
-from __future__ import annotations
-
 import itertools
 import sys
 from array import array

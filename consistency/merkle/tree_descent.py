@@ -3,8 +3,6 @@
 The descent stops where one side is empty, and that subtree is transferred whole.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Sequence
 from typing import Any

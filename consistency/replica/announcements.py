@@ -4,8 +4,6 @@ It also tells them which stores have had weak writes, so that a strong read of a
 not ask an owner. Peers store that and pass it on, so it is known even while all owners are down.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 from zlib import crc32

@@ -14,8 +14,6 @@ of. `only` is always written as None and ignored when read, because an owner tha
 later treat the key as deleted.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from quorate.core.structures.type_guards import are_all, as_list, is_dict, is_int, is_list

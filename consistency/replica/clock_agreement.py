@@ -5,8 +5,6 @@ reject this host's stamps, it rejects its own updates too, because it could not 
 the wall clocks show that this host's time was wrong, it corrects its time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any

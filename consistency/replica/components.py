@@ -4,8 +4,6 @@ An update is applied in memory, logged, synced, acknowledged and then pushed. `W
 `RedoLog._turn` and `_on_synced` implement that order. The replica's API is in `replica.py`.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

@@ -4,8 +4,6 @@ Positions follow the order of detection, so a reader misses nothing. A conflict 
 dots, so replaying the log does not duplicate it. At the size limit, the oldest entry is dropped.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Store definitions, replica settings and limits, and their validation."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ Invariants:
 - A full disk loses nothing, because the next flush writes the same data again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 from functools import partial

@@ -6,8 +6,6 @@ data folder, the hosts that have its updates reply in its place. Other hosts' cl
 are not used.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field

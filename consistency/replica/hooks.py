@@ -1,7 +1,5 @@
 """The callbacks from a replica to its host. A hook must not write to the replica."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorate.consistency.replica.definitions import Conflict

@@ -6,8 +6,6 @@ the folder, or a disk rollback. An actor is stored no later than its first dot. 
 peers handles older copies that cannot be detected locally.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The copy is a point-in-time snapshot and is read in bounded chunks. The new tabl
 format, so the replica opens them as it would after a restart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

@@ -19,8 +19,6 @@ rejected batch changes nothing, and the reply gives the reason.
     rescanned  the end of that push
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress

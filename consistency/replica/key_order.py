@@ -6,8 +6,6 @@ stores, an in-memory index is built incrementally on first use and then maintain
 every live key, and may include a deleted key until a reader has examined it.
 """
 
-from __future__ import annotations
-
 import heapq
 from itertools import islice
 from typing import Protocol

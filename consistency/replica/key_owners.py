@@ -1,7 +1,5 @@
 """One replica's view of key ownership: the ring, the members and the destinations of an update."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from quorate.consistency.replica import batches

@@ -9,8 +9,6 @@ the 8-byte digest and the state's canonical CBOR. To *settle* a state is to writ
 overlay and update the tree.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Container, Iterator
 from contextlib import suppress

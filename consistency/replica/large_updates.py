@@ -1,7 +1,5 @@
 """Splits large updates and states into parts, and reassembles them atomically."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any

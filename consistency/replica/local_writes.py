@@ -3,8 +3,6 @@
 Sequence numbers are assigned in order and never reused. An update that raises changes nothing.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

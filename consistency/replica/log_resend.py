@@ -4,8 +4,6 @@ A rescan starts only once this host has the requested ring on disk. The host the
 an older ring, even after a restart, so all its updates under older rings are already in the log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

@@ -6,8 +6,6 @@ context, and a CRDT is merged as if it had seen the cut. Concurrent register wri
 the conflict feed. The caller must log the same update in the same loop iteration.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 from itertools import groupby

@@ -10,8 +10,6 @@ span many records. Notices are rate-limited, so that the cost of an update does 
 number of hosts. A peer that sends a probe is waiting for something, and is exempt for a while.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """The components of a replica on which its protocols and its recovery are built."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Protocol
 

@@ -6,8 +6,6 @@ therefore counts only after this host has all updates that the peer had made by 
 stability; Baquero, Almeida, Shoker 2017, "Pure operation-based replicated data types").
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field

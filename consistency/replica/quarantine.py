@@ -9,8 +9,6 @@ key with quarantined data counts as present, so it is never reported as deleted.
 If `actor` is 0, the body is a state from an exchange. Otherwise it is an update of that actor.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from hashlib import blake2b
 from typing import Any, Final

@@ -3,8 +3,6 @@
 A record is decoded once, however many peers there are, and its parts are kept until they are sent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import NamedTuple
 

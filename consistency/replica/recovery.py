@@ -4,8 +4,6 @@ Recovery runs before any message is handled. Logged updates were already accepte
 cut does not filter them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -8,8 +8,6 @@ trimmed once the flushed states contain it. A local record also stays until ever
 A record's key is its position, `group << 20 | index in the group`. `batches.py` defines its value.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ All states of a call are validated before any is merged. Completion is reported 
 is on disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass

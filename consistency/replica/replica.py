@@ -5,8 +5,6 @@ callbacks on one thread, and reads only the clock that it is given. `docs/intern
 walks through a write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterator, Mapping
 from itertools import islice
 from typing import Any

@@ -7,8 +7,6 @@ does not hold it (Preguica, Baquero, Almeida, Fonte, Goncalves 2010, "Dotted ver
 A register's context dicts are shared and must not be modified in place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 

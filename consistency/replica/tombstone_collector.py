@@ -6,8 +6,6 @@ hide a strong value (`StateMerger.pinned`). The *cut* is the version vector up t
 were collected. `StateMerger` uses it to reject old updates of collected keys.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The state that a rebalancer's components share, and their helper for syncing with a peer."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable, Sequence

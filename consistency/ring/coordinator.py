@@ -13,8 +13,6 @@ quorum never declares a host dead.
     stable, a member present, not in it  -> with it, moving
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple

@@ -11,8 +11,6 @@ ring, and this host has then compared the shards with the member and with every 
 The records are on disk before the host reports that it is ready.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -7,8 +7,6 @@ The owners are the first `replicas` hosts in the partition's rendezvous ranking 
 Ravishankar, 1998). When a host joins or leaves, only the partitions that it gains or loses move.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import lru_cache
 from hashlib import blake2b

@@ -1,7 +1,5 @@
 """The replica interface that rebalancing uses, and the status that hosts report."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Mapping
 from typing import Any, NamedTuple, Protocol
 

@@ -4,8 +4,6 @@ The rebalancer passes events and ticks to `shard_acquisition.py`, `shard_release
 `repair_schedule.py`. It follows the ring and never decides ownership.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

@@ -10,8 +10,6 @@ One peer is compared at a time. A complete exchange advances this host's applied
   peers have reported their progress and this host has then compared with each of them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

@@ -13,8 +13,6 @@ A host whose folder is empty or a copy *refills*: it takes over all of its shard
 from their other owners. It does not wait for unreachable members, unless they have the only copies.
 """
 
-from __future__ import annotations
-
 from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.ring.context import SYNCS_MAX, PeerBackoff, RingContext
 from quorate.consistency.ring.missing_shards import NO_SHARDS, AbsentMembers, ByMember, merged

@@ -9,8 +9,6 @@ While that host makes no updates, every local change comes from an owner, so one
 each owner stays valid. Otherwise a host under load would never finish comparing.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ These are updates with `wait_for=`, and updates that a host forwards to an owner
 only for this host's disk.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Generator
 from contextlib import contextmanager

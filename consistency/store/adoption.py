@@ -4,8 +4,6 @@ Invariant: adoption changes no key's value. It is a compare-and-set that keeps t
 stamp, so it never replaces a strong write that it has not seen, and never hides a later weak write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final

@@ -9,8 +9,6 @@ which the store can be created again. Replicas and messages know only storage na
 a host that was away cannot enter the new store. The first storage name is the store's own name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any

@@ -3,8 +3,6 @@
 A reader holds only a position, from which it can resume. Reading does not remove entries.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, NamedTuple
 

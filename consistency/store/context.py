@@ -4,8 +4,6 @@
 host's event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping

@@ -3,8 +3,6 @@
 A subclass must provide `operate` and `read_crdt`.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.consistency.store import crdt_handles

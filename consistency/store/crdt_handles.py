@@ -3,8 +3,6 @@
 A handle has no state, so two handles for one key are interchangeable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Iterable
 from copy import copy
 from typing import Any, Generic, Protocol, Unpack

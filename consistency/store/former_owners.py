@@ -4,8 +4,6 @@ An absent former owner may have the only copy of a shard. The record shows which
 too late to be there, and whether a host that has returned still has its copy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 

@@ -4,8 +4,6 @@ The other owners may not have such a write yet. A later call for the key therefo
 that has it, and a later write gets a higher stamp, whichever host's clock is ahead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The version of a store's key on one host, without its value."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from quorate.consistency.replica.states import KeyState, RegisterState, Vector

@@ -5,8 +5,6 @@ secret, the first host that needs the key stores a random one in the Raft group 
 Hosts then read it from their own copy, which also works in a minority.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass
 

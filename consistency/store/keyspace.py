@@ -1,7 +1,5 @@
 """Synchronous look-ups for one store on one host: who owns a key, and what a read would return."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Mapping, Sequence
 from copy import copy
 from functools import partial

@@ -4,8 +4,6 @@ The sender keeps the encoded bytes, and the receiver fetches them in chunks. The
 after the last chunk is fetched, or after `KEPT_S`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from itertools import count
 from typing import Any, Final, cast

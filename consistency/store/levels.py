@@ -1,7 +1,5 @@
 """The names of update levels, read levels and partition policies, and their validation."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, Literal, NamedTuple
 

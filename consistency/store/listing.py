@@ -3,8 +3,6 @@
 A page shows the strong records of one revision. Weak writes during the listing may be missing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 from collections.abc import Callable

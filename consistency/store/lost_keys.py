@@ -5,8 +5,6 @@ would therefore read a missing key without noticing. Instead, every session that
 loss fails once with `SessionLost`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ The function must therefore be commutative, associative, idempotent and determin
 searches for a counterexample when a store is opened, and `Merger` does so at run time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import reduce
 from itertools import combinations

@@ -3,8 +3,6 @@
 An unknown or invalid option raises `UsageError` before anything is written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple, TypedDict
 

@@ -4,8 +4,6 @@ A read can go to several owners, so it moves on when one goes silent. An update 
 so it waits until an owner is known to answer.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final

@@ -8,8 +8,6 @@ An owner that has recently answered late or lost its link is avoided too, even w
 Invariant: silence only decides which owner is asked. It never ends a request that was sent.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

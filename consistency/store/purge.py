@@ -3,8 +3,6 @@
 A host that was away can still send such data. No reader sees it, and the next purge removes it.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from quorate.consistency.store.context import StoreContext

@@ -5,8 +5,6 @@ Freshness is determined by replication progress (log positions and the applied i
 heartbeats or another host's clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple

@@ -4,8 +4,6 @@ A receipt describes the moment of acknowledgement. Its token is created on deman
 callers never use it.
 """
 
-from __future__ import annotations
-
 from typing import Generic, NamedTuple, Protocol
 
 from quorate.consistency.store.levels import UpdateLevel

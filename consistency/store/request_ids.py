@@ -7,8 +7,6 @@ as a second update. The host that made an update deletes its ID when the caller 
 (`core/group/request_id_release.py`), or else after an hour.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

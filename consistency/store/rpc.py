@@ -7,8 +7,6 @@ Invariants:
 - An owner that stops gracefully first lets its peers collect their answers (`announce_stop`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial

@@ -4,8 +4,6 @@ A session holds no connection or lease. It is a causal history that only grows, 
 are permanently lost (`session_repair.py`). `reads.py` decides whether a host is up to date for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING, Self

@@ -1,7 +1,5 @@
 """Asks the members how far their updates go, and repairs sessions whose updates nobody has."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final

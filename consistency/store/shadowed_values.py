@@ -1,7 +1,5 @@
 """Reports values and CRDTs that a strong record hides, so that mixing levels is never silent."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from typing import Any, Final, Literal, Protocol

@@ -1,7 +1,5 @@
 """The public API of a store. It validates options and encodes values for `Writes` and `Reads`."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Each store has one `StoreComponents` object per host. The Raft group decides its
 (`catalog.py`).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from functools import partial

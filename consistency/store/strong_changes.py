@@ -1,7 +1,5 @@
 """Tells the listeners of `Store.on_change` about strong writes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from quorate.core.group.group import Group

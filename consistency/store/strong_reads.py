@@ -1,7 +1,5 @@
 """The reads that ask the Raft group: `latest` sees every level, and `linearizable` only strong."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

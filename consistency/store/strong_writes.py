@@ -1,7 +1,5 @@
 """Strong writes to a store, and their interaction with writes of other levels."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The stores in which quorate keeps its own data."""
 
-from __future__ import annotations
-
 from quorate.core.errors import UsageError
 from quorate.core.group.namespaces import INTERNAL_STORE
 

@@ -5,8 +5,6 @@ A token consists of a version byte, an 8-byte cluster tag, the CBOR list `[stron
 pasts give equal tokens. A token has at most `ACTORS_MAX` actors.
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Mapping
 from hashlib import blake2b

@@ -8,8 +8,6 @@ has been collected too, no replica has the key, and the strong tombstone goes.
 Nothing is collected while a member is absent, because that member may hold such a write.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

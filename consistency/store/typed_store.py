@@ -3,8 +3,6 @@
 The type belongs to the handle and is not stored. Untyped stores pay nothing for this feature.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -5,8 +5,6 @@ local state has the later stamp, and the record wins a tie. The record hides loc
 older than it. Remaining concurrent values are merged by the store's function or shown as siblings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from math import inf
 from typing import Any, NamedTuple

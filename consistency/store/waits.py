@@ -4,8 +4,6 @@ Each waiting call has one future, and futures are resolved in update order. Dead
 by the host's periodic sweep, which is cheaper than one timer per call.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

@@ -9,8 +9,6 @@ Invariants:
   `on_partition="degraded"`, at a weaker level.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final

@@ -10,8 +10,6 @@ intervals coalesce in any order, and a lost delta leaves a gap that a later full
 Source: Almeida, Shoker, Baquero, "Delta State Replicated Data Types" (2018), section 7.2.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from dataclasses import dataclass, field
 from itertools import batched, pairwise

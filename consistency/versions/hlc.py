@@ -9,8 +9,6 @@ physical part is monotonic time, offset by the wall time at startup. Once a seco
 towards the wall clock, by at most `SLEW_MS_PER_S`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Compares and joins version vectors, which map each writer to its highest sequence number."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 

@@ -4,8 +4,6 @@ Its tasks and threads outlive it. Once its host knows that it has been replaced,
 refused, because they could overwrite those of its successor.
 """
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 from typing import Final, Protocol
 

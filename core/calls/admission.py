@@ -6,8 +6,6 @@ that have waited, it lets the flow's calls in only about as fast as it starts th
 forgotten once no call of it has been late for a whole timeout.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Hashable
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ A turn that runs ahead of a commit puts its `OutputGate` in the same place, so t
 for that commit, and other callers pay for no second check.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable

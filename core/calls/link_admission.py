@@ -4,8 +4,6 @@ A call cannot be refused once its bytes are queued, so a link decides on arrival
 are known, and the link's throughput is measured.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Hashable
 from typing import Final

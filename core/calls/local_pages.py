@@ -1,7 +1,5 @@
 """Listings of a host's own copy of the state, which can be used with or without `await`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator
 from contextlib import suppress

@@ -5,8 +5,6 @@ page says where the next one begins. `Pages` is a coroutine, so a task can run i
 once, and it reads nothing until it is started.
 """
 
-from __future__ import annotations
-
 from collections.abc import (
     AsyncIterator,
     Awaitable,

@@ -1,7 +1,5 @@
 """Keeps the members that only quorate's own layers use out of completion and `help()`."""
 
-from __future__ import annotations
-
 from inspect import currentframe
 from traceback import walk_stack
 from typing import TYPE_CHECKING, Protocol

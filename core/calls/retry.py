@@ -4,8 +4,6 @@ An update that may have happened is retried only under its request ID, so that i
 If any attempt may have been applied, a failed call reports an unknown outcome.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import numbers

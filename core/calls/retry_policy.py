@@ -4,8 +4,6 @@ An attempt counts if and only if user code started. Callers therefore pass only 
 code raised, or that its result caused. Work that was never delivered does not count.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ Each release is retried until the group answers, so a lost response leaks nothin
 caller does not wait for it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from contextlib import suppress

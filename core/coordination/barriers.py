@@ -6,8 +6,6 @@ after it has seen its lease in that row. Parties read rounds from the watch hist
 misses none. The last party to leave deletes the row.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

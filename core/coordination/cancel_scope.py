@@ -8,8 +8,6 @@ cancellation from outside stays a cancellation.
 `CancelledError` is still propagating.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -7,8 +7,6 @@ by an earlier one from the same host whose answer was lost. The block that runs 
 cancelled when the lease is lost, and its writes are fenced (`core/system/fence.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable

@@ -4,8 +4,6 @@ The term is the leader's fencing token. `Election.watch` reports the latest lead
 intermediate ones. The group's event history has them all.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Any, Generic, NamedTuple, Unpack
 

@@ -1,7 +1,5 @@
 """Tells a process that froze from one that lost a lease while it was running."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 

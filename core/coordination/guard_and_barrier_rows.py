@@ -4,8 +4,6 @@ A key is `name NUL part` and a value is `[FORMAT, ...]`. Hosts never compare the
 row that must expire is attached to a lease that is never renewed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Describes who holds a lock or leads an election."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from quorate.core.machine import locks

@@ -4,8 +4,6 @@ Numbers come only from a block whose increment was confirmed. A block leaves a g
 confirmation is lost or its handle is dropped.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final

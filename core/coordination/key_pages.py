@@ -1,7 +1,5 @@
 """Walks through many rows of a host's state without blocking its event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ Keys are strings within a namespace, which is "" by default. This module encodes
 and decodes them for reads, and keeps no state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Any, Literal, overload

@@ -1,7 +1,5 @@
 """The result types of `host.kv`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Any, NamedTuple

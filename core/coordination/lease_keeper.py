@@ -12,8 +12,6 @@ Invariants (`core/machine/lease_clock.py` has the reasons):
   holder. It goes through the log like any other command.
 """
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 from quorate.core.coordination.leases import LEASES_PER_MESSAGE_MAX

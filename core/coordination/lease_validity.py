@@ -6,8 +6,6 @@ as the clocks drift by less than the margin, the holder stops before the group c
 holder in. A lease that is lost stays lost.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Protocol, cast
 

@@ -5,8 +5,6 @@ when a lease is lost. The loss is detected by the holder's clock (`lease_validit
 response or the replicated expiry, whichever comes first.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from heapq import heapify, heappop, heappush

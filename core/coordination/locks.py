@@ -4,8 +4,6 @@ A holder can stall and lose its lock. The cluster then refuses the writes of its
 outside the cluster must do the same, by rejecting a token lower than one it has seen.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.core.coordination.claims import Claim

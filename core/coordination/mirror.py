@@ -5,8 +5,6 @@ and readers in any thread see each revision atomically. Updates stop when the la
 copy is dropped.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import threading

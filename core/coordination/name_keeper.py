@@ -11,8 +11,6 @@ Invariants:
   identity therefore take a name at most once each.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress

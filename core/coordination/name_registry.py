@@ -4,8 +4,6 @@ Changes go through the Raft group, and lookups read this host's memory by defaul
 unregisters with its epoch cannot remove a later binding of the same name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, NamedTuple

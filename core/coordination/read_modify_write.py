@@ -8,8 +8,6 @@ The first attempt of an increment is a command that cannot lose to other writers
 and the result of that transaction, so either can answer a repeat of the request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, NamedTuple

@@ -6,8 +6,6 @@ Each result is a write of its own, with its own revision and event, but all are 
 A call with a request ID is exclusive: it writes by itself, so that it can be repeated alone.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable

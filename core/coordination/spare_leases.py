@@ -3,8 +3,6 @@
 Invariant: nothing is attached to a spare lease, and no command in flight can attach anything.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

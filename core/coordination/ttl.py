@@ -3,8 +3,6 @@
 A TTL counts in cluster time (`core/machine/expiry.py`).
 """
 
-from __future__ import annotations
-
 from quorate.core.coordination.leases import TTL_MIN_S
 from quorate.core.errors import UsageError
 from quorate.core.machine.limits import KEY_TTL_MS_MAX

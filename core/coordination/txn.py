@@ -4,8 +4,6 @@ These objects only describe a transaction, and `KV.txn` runs it. In comparisons,
 version, revision and lease 0, and the value None.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import chain

@@ -1,7 +1,5 @@
 """Applies the admission rule to the commands that wait for the window, and orders their flows."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Hashable
 from typing import Any, Final

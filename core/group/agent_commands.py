@@ -6,8 +6,6 @@ state. A commit from an outdated activation raises `Fenced`. Other rejections ra
 `AgentNotFound` if the agent does not exist.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple

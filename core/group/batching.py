@@ -3,8 +3,6 @@
 Invariant: the writes of one key start in the order of their calls.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from copy import copy

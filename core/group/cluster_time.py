@@ -4,8 +4,6 @@ The leader reports the time about once a second (`time_keeper.py`). In between, 
 partition, the host advances it with its own monotonic clock.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 from contextvars import Context

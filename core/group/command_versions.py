@@ -9,8 +9,6 @@ state to it without waiting for absent members, unless one that is connected run
 release.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ Jobs, agents and consumer groups each isolate their own suspects. Without this, 
 runs alone among the jobs would be blamed for the crashes of a step, and the other way round.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

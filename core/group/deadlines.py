@@ -6,8 +6,6 @@ most two bucket widths after its deadline, and never before it. Only a burst tak
 it is spread over iterations of the event loop.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Protocol
 

@@ -5,8 +5,6 @@ keeps its session and sequence number here, so it is applied once even if anothe
 normal path.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass

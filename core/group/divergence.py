@@ -1,7 +1,5 @@
 """Detects that a host's state differs from that of the others."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Literal

@@ -8,8 +8,6 @@ can be in flight. A refusal is certain, but applies to one copy only. The whole 
 `not_applied` only when no copy has an unknown outcome.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum

@@ -1,7 +1,5 @@
 """Decides which commands carry the fence of their caller: a program's writes, not quorate's own."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any, Final

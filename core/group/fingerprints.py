@@ -6,8 +6,6 @@ repeat the request with other arguments, such as a new timestamp. `core/machine/
 compares fingerprints.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Generator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress

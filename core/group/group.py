@@ -8,8 +8,6 @@ Invariant: commands and linearizable reads wait until this host's state has reac
 `COMMAND_VERSION_MIN`. Their callers therefore need to know no earlier version.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ The readers take turns, and the turns of one loop iteration have a limit. Work i
 timed, so the order is the same in every run of the simulator. Readers also share decoded pages.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left, bisect_right, insort
 from collections import deque

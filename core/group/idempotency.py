@@ -4,8 +4,6 @@ The ID is part of the command (`core/machine/request_ids.py`), so all attempts f
 the same request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Hashable
 from functools import lru_cache, partial
 from hashlib import blake2b

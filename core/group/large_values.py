@@ -4,8 +4,6 @@ A value travels as ordinary commands of one chunk each. A process has only a few
 so heartbeats and unrelated writes pass between them. `core/machine/large_values.py` has the chunks.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager

@@ -5,8 +5,6 @@ something over or creates a handle is passed to the host's loop and run there. W
 running, its thread may make any call that does not wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 from asyncio.events import _get_running_loop
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """The key-value namespaces in which quorate keeps its own records."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

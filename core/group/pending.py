@@ -1,7 +1,5 @@
 """The proposer's data types: pending commands, batches, sessions and limits."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, dataclass
 from operator import attrgetter
 from typing import Any, Protocol

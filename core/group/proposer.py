@@ -18,8 +18,6 @@ Invariants:
 - While `is_held`, only ticks are sent, because a tick raises the group's command version.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import islice

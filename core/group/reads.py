@@ -6,8 +6,6 @@ for the next one. A refused or unanswered round is retried until its reads time 
 effect, so its errors always have a definite outcome.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ begin, so a new leader continues the count. The command names the generation tha
 proposing it twice is harmless.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.core.group.group import Group

@@ -6,8 +6,6 @@ shown the ID to the program. Every other ID keeps its full lifetime, as does one
 lost.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager, suppress

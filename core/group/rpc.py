@@ -9,8 +9,6 @@ The messages are `{'type': 'req', 'id', 'run', 'method', 'args', 'deadline_ms'}`
 overtake the others. The others may also overtake forwarded updates of stores.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

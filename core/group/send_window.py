@@ -4,8 +4,6 @@ The window holds about a quarter of a second of work, so a backlog forms on this
 abandoned command can still be dropped, and the commands of different flows can take turns.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final

@@ -4,8 +4,6 @@ A signal has no payload and no queue, so a slow listener uses no memory. Listene
 themselves, and notifications within one event loop iteration are merged.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import deque

@@ -3,8 +3,6 @@
 A write is refused before it leaves its host, so the state machine knows nothing of disks.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from typing import Any, Final

@@ -5,8 +5,6 @@ commands. One coarse timer (`deadlines.py`) handles timeouts and resends. A canc
 abandons its command immediately.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future

@@ -5,8 +5,6 @@ gets all its events since it began to wait, and the revision to continue from, s
 unrelated changes. A subscription lasts for one wait, so a slow listener uses no memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import weakref
 from collections import deque

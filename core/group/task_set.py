@@ -1,7 +1,5 @@
 """Keeps a component's background tasks referenced until they end."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from typing import Any

@@ -9,8 +9,6 @@ Invariants: a leader decides nothing before it has applied all entries of earlie
 reports a new era only after the tick that begins it is committed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field

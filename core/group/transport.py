@@ -4,8 +4,6 @@ It never exposes the replicated state, so the same API classes work on a member,
 its `Group`, and on a client, whose transport is a connection to a member.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol

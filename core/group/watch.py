@@ -5,8 +5,6 @@ caught up. A slow reader therefore uses no memory, and leader changes do not aff
 history raises `Compacted`, unless the host has recorded that none of it concerned the watch.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, Generic, Literal, NamedTuple, Protocol, Self, cast
 
 from quorate.core.calls.public_api import PublicApi

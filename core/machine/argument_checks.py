@@ -1,7 +1,5 @@
 """Validators for single arguments of commands. Each raises `UsageError` or `LimitExceeded`."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded, UsageError

@@ -6,8 +6,6 @@ state machine runs it again on the log and uses only the verdict. Like the limit
 part of the command version.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 

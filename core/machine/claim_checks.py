@@ -3,8 +3,6 @@
 A fence is the concatenation of its encoded claims. One that cannot be decoded is not held.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Sequence
 from typing import Any, Final

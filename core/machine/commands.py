@@ -10,8 +10,6 @@ A higher version or an unknown operation comes from a newer release, and raises
 way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final, Literal
 

@@ -5,8 +5,6 @@ A missing key has version, create, mod and lease 0, and its value equals only No
 are compared by their size and hash.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -6,8 +6,6 @@ differ between hosts. The digest reveals bugs and damage, not forgery, so the ha
 is BLAKE2b-128 below command version 12.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import lru_cache

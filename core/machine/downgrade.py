@@ -4,8 +4,6 @@ Callers always build today's form. A host converts it when it encodes a batch, a
 it sends the command to a host of the previous release.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

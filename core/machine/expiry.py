@@ -8,8 +8,6 @@ Readers see `TTL_LEASE` in place of a deadline, and a put with `TTL_LEASE` keeps
 So an `update` can write back the lease that it has read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -5,8 +5,6 @@ version, and lease or deadline) followed by the opaque value. Every command does
 before its first write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from struct import Struct
 from typing import Any, Final

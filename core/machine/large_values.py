@@ -11,8 +11,6 @@ Invariants:
   nothing, both when it is written and when it is deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from hashlib import sha256
 from struct import Struct

@@ -5,8 +5,6 @@ counts its rows. Rows are ordered by kind and key, so every host removes them in
 Callers must check `room` before `attach`.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final
 

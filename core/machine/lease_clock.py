@@ -17,8 +17,6 @@ Keepalives are not written to the log. That is safe because:
 - The command names the lease's generation, so it cannot affect a later lease with the same ID.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from heapq import heapify, heappop, heappush, heapreplace

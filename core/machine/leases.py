@@ -5,8 +5,6 @@ generation and its own term. The expiry applies only to that grant and only in a
 term, so a copy resent to a later leader is ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

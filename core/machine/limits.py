@@ -4,8 +4,6 @@ All hosts must give the same results, so changing a limit that commands are chec
 a new `COMMAND_VERSION` in `commands.py`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 NAMESPACE_BYTES_MAX: Final = 48

@@ -6,8 +6,6 @@ deleted. A waiter is removed in the command that ends its lease, so a new holder
 lease.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container, Iterable, Iterator
 from dataclasses import dataclass, field
 from struct import Struct

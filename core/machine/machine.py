@@ -10,8 +10,6 @@ Invariants:
   therefore exactly the state at the stored applied index.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import chain, cycle, groupby, repeat

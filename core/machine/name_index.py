@@ -3,8 +3,6 @@
 The index is built on first use and then kept up to date. It is not replicated or stored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 

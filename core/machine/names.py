@@ -5,8 +5,6 @@ holder cannot remove its successor's registration: `unregister` can name an epoc
 lease removes only the names still attached to it.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.core.machine import lease_attachments

@@ -1,7 +1,5 @@
 """The operation codes. A code is never reused, and a new one needs a new `COMMAND_VERSION`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 OPEN_SESSION: Final = 1

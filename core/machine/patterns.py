@@ -3,8 +3,6 @@
 Only `*` is special, and it matches any characters. Matching never backtracks.
 """
 
-from __future__ import annotations
-
 
 class Pattern:
     """A pattern, split at each `*`."""

@@ -3,8 +3,6 @@
 Freshness is the caller's concern: `core/group` waits for a read point first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from operator import itemgetter
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """The records that the state machine's reads return. Values stay encoded."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 EXPIRED: Final = b"expired"

@@ -9,8 +9,6 @@ While the budget is crowded, each new record is also charged to its scope, such 
 names that scope in a fifth field. A scope's total is a row of the generation, and expires with it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from hashlib import blake2b
 from itertools import product

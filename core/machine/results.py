@@ -5,8 +5,6 @@ included in the digest, so they contain codes and never messages, which a later 
 `FAILURES` has the message for every code.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, cast
 

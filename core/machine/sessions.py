@@ -15,8 +15,6 @@ Invariants:
   closed session is therefore below the horizon, and is rejected with the commands after it.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ Invariant: the oldest members have the larger quotas. A join therefore raises no
 quota, and a leave lowers none, so that only the shards that must move do.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final

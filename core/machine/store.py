@@ -3,8 +3,6 @@
 Reads must see every earlier write immediately, and scans must return keys in order.
 """
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 KV: Final = "kv"

@@ -1,7 +1,5 @@
 """The replicated part of cluster time. It changes only through the leader's `tick` commands."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

@@ -5,8 +5,6 @@ value was deleted. A key's stamps only grow, whatever the proposers' clocks say:
 the higher of the given stamp and the current one + 1.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Any, Final, cast
 

@@ -8,8 +8,6 @@ A key's versions must never repeat, or a late compare-and-set could match a newe
 namespace has a *version floor*, the highest collected version, and new keys start above it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

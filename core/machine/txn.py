@@ -5,8 +5,6 @@ earlier writes. A read beyond the size limit returns `too_large` and affects not
 its branch has a range without a limit: the whole transaction is then refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from heapq import merge
 from itertools import chain, islice

@@ -9,8 +9,6 @@ Row boundaries depend only on the entries. The last row grows in memory, is writ
 is reloaded after a restart.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Set

@@ -1,7 +1,5 @@
 """The spaces that can be watched, and the events of an entry. `core/group` delivers the events."""
 
-from __future__ import annotations
-
 from typing import Any, Literal
 
 from quorate.core.machine.write_batch import EVENT_FIELDS

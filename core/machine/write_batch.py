@@ -6,8 +6,6 @@ Events are stored as a flat list with `EVENT_FIELDS` values each, which encodes 
 nested lists.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

@@ -5,8 +5,6 @@ the state that includes it is durable. Recent entries are kept, so that a briefl
 needs no snapshot.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import dataclass

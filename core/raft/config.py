@@ -1,7 +1,5 @@
 """The settings of one Raft member."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from quorate.core.errors import ConfigError

@@ -14,8 +14,6 @@ Invariants:
   That does not hold while the removal of a voter is uncommitted.
 """
 
-from __future__ import annotations
-
 from quorate.core.raft.messages import Message
 from quorate.core.raft.node_state import CANDIDATE, FOLLOWER, LEADER, NodeState
 

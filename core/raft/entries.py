@@ -4,8 +4,6 @@ A `REGULAR` body is a CBOR list of encoded command batches, so one entry carries
 commands and the leader appends them without decoding. Pickle is never used.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.core.errors import InvariantBroken

@@ -1,7 +1,5 @@
 """An in-memory cache of the log's tail. Entries that are not yet durable are never evicted."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 Entry = tuple[bytes, int, int]

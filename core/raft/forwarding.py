@@ -11,8 +11,6 @@ A response can arrive after the requesting host has restarted. Each incarnation 
 request IDs at a different number, so that such a response matches nothing.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass

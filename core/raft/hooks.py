@@ -1,7 +1,5 @@
 """The interfaces between a Raft member and its host."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from quorate.core.raft.members import Configuration

@@ -21,8 +21,6 @@ Tables:
 - `config`: index -> members.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable
 from functools import partial

@@ -4,8 +4,6 @@ Changes are written in order, in one transaction. Only the deletions of a compac
 earlier, on their own: they concern older entries, and a full store accepts nothing else.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from quorate.core.errors import StorageFull

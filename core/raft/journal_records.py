@@ -5,8 +5,6 @@ every stored commit index is an unacknowledged write, and is truncated. A break 
 corruption, and the host refuses to start.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from typing import Any

@@ -5,8 +5,6 @@ resume if the target does not take over in time. The base, in contrast, rejects 
 the target is already up to date, and does not report the outcome.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorate.core.errors import MembershipRefused, NotCommitted, NotLeader, QuorateError

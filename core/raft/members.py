@@ -12,8 +12,6 @@ Format 1 is a list of [id, address, role]. Format 2 is [2, group, [[id, address,
 ...]].
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal

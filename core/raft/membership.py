@@ -13,8 +13,6 @@ majority of the new voters has confirmed it: each has answered a message that wa
 request, from the folder that the new configuration names, and holds every committed entry.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from quorate.core.errors import MembershipRefused, NotLeader, OutcomeUnknown

@@ -6,8 +6,6 @@ decides when they reach the disk, the network and the state machine.
 """
 
 # pyright: reportUnknownMemberType=false, reportUnknownArgumentType=false
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any

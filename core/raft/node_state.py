@@ -6,8 +6,6 @@ This module gives it quorate's journal, outbox, clock and random generator, and 
 
 # The base is untyped, and its private fields are reached by their mangled names only here.
 # pyright: reportUnknownMemberType=false, reportUnknownArgumentType=false
-from __future__ import annotations
-
 import random
 from abc import ABC, abstractmethod
 from collections import deque

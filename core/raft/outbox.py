@@ -5,8 +5,6 @@ that stamp. Entries and acknowledgements need no further stamp, because a follow
 a leader counts, only entries on its own disk.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

@@ -5,8 +5,6 @@ hazard would silently return. The source of the relevant modules is therefore ha
 compared with the audited hash. If only bytecode is installed, the version decides.
 """
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 import pickle  # tidy-ok: only to undo PySyncObj's changes to it

@@ -5,8 +5,6 @@ confirmed this leader's term, in reply to a message sent after the read arrived.
 all waiting reads.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Callable

@@ -2,8 +2,6 @@
 effect.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from quorate.core.raft.pysyncobj_pin import FAIL_REASON

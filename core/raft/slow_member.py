@@ -8,8 +8,6 @@ vary widely, so the comparison includes the slow commits of the recent past.
 Time counts only while the event loop runs, so a blocked loop is not mistaken for a slow disk.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple

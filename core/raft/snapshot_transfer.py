@@ -6,8 +6,6 @@ verifying the bytes and making the journal's record durable (S10). While a snaps
 sent, the follower gets only heartbeats and chunks (S16).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 A snapshot is the durable state at one index, and replaces another host's state atomically.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any

@@ -10,8 +10,6 @@ Invariants:
 - After `switch`, the machine continues from the received state, and nothing of the old remains.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 from pathlib import Path

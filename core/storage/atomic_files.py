@@ -1,7 +1,5 @@
 """Replaces a file atomically, so that readers see either the old bytes or the new ones."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ LMDB 0.9 has no page checksums, so it would otherwise serve corrupted data. Dama
 record from LMDB is found by `pages.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from struct import Struct
 

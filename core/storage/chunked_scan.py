@@ -1,7 +1,5 @@
 """Reads a table in chunks of bounded size. A chunk ends with the record that reaches the bound."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.core.storage.engine import Engine, Record

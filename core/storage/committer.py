@@ -5,8 +5,6 @@ here. In between, the owning thread does the puts. A put takes about 1 us and do
 releases the GIL, so puts on a second thread would be very slow beside a busy event loop.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable
 from contextlib import suppress

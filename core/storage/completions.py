@@ -4,8 +4,6 @@ Each callback runs once, on the owning thread. It is run by whichever comes firs
 wake-up, a poll, or a blocking wait.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from queue import Empty, SimpleQueue

@@ -7,8 +7,6 @@ storage thread almost always holds. The map must not grow while the copier is `b
 Every copy is verified first, because LMDB would pass damage on or crash on it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from threading import Event, Thread

@@ -12,8 +12,6 @@ lost data file is not mistaken for a new folder. The file `LOCK` names the proce
 folder.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Protocol

@@ -5,8 +5,6 @@ permissions, memory or space are reported as such. No message advises deleting a
 may be the last copy.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

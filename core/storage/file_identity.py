@@ -5,8 +5,6 @@ restored image of a whole disk has the same marks. Only the hosts that remember 
 can detect that.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from quorate.core.system import platform

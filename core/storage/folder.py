@@ -5,8 +5,6 @@ with SIGBUS. This module therefore reads the two meta pages itself (`struct MDB_
 which `lmdb.verify` also relies on). It never changes the stored data.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -6,8 +6,6 @@ generation may be a copy of another host's state, so the host's identity is stor
 instead.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

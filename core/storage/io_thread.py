@@ -3,8 +3,6 @@
 It runs one job at a time. Submit the next job only after the previous one has completed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from queue import SimpleQueue
 from threading import Lock, Thread

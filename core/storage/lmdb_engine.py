@@ -8,8 +8,6 @@ thread. That thread syncs the data pages, then the meta page, and begins the nex
 `post` returns the outcome and the new transaction to the owning thread, which calls `done`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from functools import partial

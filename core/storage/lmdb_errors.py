@@ -6,8 +6,6 @@ an EIO for a full disk cannot cause a false acknowledgement, because LMDB refuse
 a failed meta page write.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

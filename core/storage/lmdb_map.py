@@ -4,8 +4,6 @@ The map may be resized only while no write transaction or copy is open. Reads ne
 they run on the owning thread, which also does the resizing.
 """
 
-from __future__ import annotations
-
 import mmap
 from pathlib import Path
 

@@ -4,8 +4,6 @@ An `OpenStore` is locked and has a verified format and identity. This code runs 
 thread, before the storage thread exists.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterable, Mapping

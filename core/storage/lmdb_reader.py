@@ -7,8 +7,6 @@ LMDB reports a key that damage hides as missing. A table that is damaged or not 
 therefore read through `pages.py`, which is about a hundred times slower and proves an absence.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice

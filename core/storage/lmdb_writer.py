@@ -4,8 +4,6 @@ Writes go directly into the transaction and are also recorded. If the map is too
 replayed in a new transaction instead of failing.
 """
 
-from __future__ import annotations
-
 from itertools import chain
 from typing import Any
 

@@ -4,8 +4,6 @@ A forked process inherits the lock and keeps it after its parent dies. The open 
 and containers are hidden, so the message claims only what is visible.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 A layer has a dict for each table, in which None marks a deleted key. The upper layer wins.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import islice
 

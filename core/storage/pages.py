@@ -6,8 +6,6 @@ only the standard library, because `verification.py` also runs it as a script.
 The caller must keep the pages of its transaction from being reused.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -4,8 +4,6 @@ New files and folders get these modes, and existing ones are restricted at the n
 Permissions are only ever removed.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Collection, Iterator

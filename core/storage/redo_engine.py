@@ -14,8 +14,6 @@ Invariants:
 - While LMDB has a mark, only a `RedoEngine` can open it.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial

@@ -4,8 +4,6 @@ Writes use `O_DSYNC`. The files are extended with zeros in large steps and never
 writes change no metadata and cost one sync.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

@@ -9,8 +9,6 @@ before another record is corruption. The salt is random and is kept in the store
 current records from older ones and from the contents of values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from struct import Struct

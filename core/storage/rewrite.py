@@ -11,8 +11,6 @@ Invariants:
 - An error before the rename removes the copy and changes nothing else.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections import deque

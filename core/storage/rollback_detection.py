@@ -10,8 +10,6 @@ it was put back, because no tool can set them. After a crash, `chown` and `chmod
 are treated the same.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple

@@ -6,8 +6,6 @@ one, or stray files that the next start removes. The worker thread hashes, syncs
 owning thread only appends and reads chunks.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Callable

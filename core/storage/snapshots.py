@@ -4,8 +4,6 @@ A snapshot is the state machine's whole state at one log index, described by a m
 derived from its contents, so a transfer can be resumed only with the same bytes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any, Protocol

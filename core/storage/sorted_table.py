@@ -5,8 +5,6 @@ into the affected part of the sorted keys. Appended or clustered keys are theref
 large table.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Iterator
 

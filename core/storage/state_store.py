@@ -12,8 +12,6 @@ cache.
 The store owns its engine's writer, and is used only from the owning thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import partial
 

@@ -4,8 +4,6 @@ A large file is verified by a child process. A thread would compete with the eve
 at every page, which slows both.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

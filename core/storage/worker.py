@@ -1,7 +1,5 @@
 """Runs slow file operations on a worker thread, and returns their outcomes through `post`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial

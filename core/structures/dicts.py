@@ -1,7 +1,5 @@
 """Operations on plain dictionaries that serve as bounded tables or as counters."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

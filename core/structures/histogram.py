@@ -3,8 +3,6 @@
 Counts only grow and all histograms have the same buckets, so those of all hosts can be added up.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections.abc import Sequence

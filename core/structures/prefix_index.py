@@ -4,8 +4,6 @@ A lookup truncates the key to each prefix length in use, so its cost does not de
 of prefixes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from itertools import takewhile
 

@@ -4,8 +4,6 @@ Names are kept in chunks that split when full, so an update never shifts more th
 Substring search scans one joined string per chunk, which is rebuilt only after the chunk changes.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
 from itertools import islice

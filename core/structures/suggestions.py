@@ -1,7 +1,5 @@
 """Suggests the name that a caller may have meant."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Iterable
 

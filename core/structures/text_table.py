@@ -1,7 +1,5 @@
 """Lays out rows of text in columns, for terminals and plain-text reports."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 
 

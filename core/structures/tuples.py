@@ -1,7 +1,5 @@
 """Fast construction of named tuples on hot paths."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -3,8 +3,6 @@
 Unlike `isinstance`, the guards for containers give the items the type `Any`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from math import inf
 from typing import Any, TypeGuard, TypeIs

@@ -3,8 +3,6 @@
 Importing a module can run any code, so the caller must decide whether the name may be loaded.
 """
 
-from __future__ import annotations
-
 import inspect
 from importlib import import_module
 from typing import Any

@@ -4,8 +4,6 @@ Decision logic takes a `Clock` and a `random.Random` and never reads the system'
 whole host can run in virtual time and be replayed from a seed.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import time

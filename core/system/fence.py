@@ -11,8 +11,6 @@ Invariants:
   before it looks at the count. Writes from other threads therefore need no mutex.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Generator

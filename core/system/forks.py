@@ -11,8 +11,6 @@ The child also gets its own epoll. Otherwise its shutdown would unregister the p
 A program started with `subprocess` inherits nothing, because Python closes descriptors at exec.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import selectors

@@ -5,8 +5,6 @@ importable everywhere. No other runtime module imports `fcntl`, `resource` or `c
 `sys.platform`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import select

@@ -1,7 +1,5 @@
 """Starts tasks, shields them from cancellation, and stops those that ignore it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Coroutine, Iterable
 from contextlib import asynccontextmanager, suppress

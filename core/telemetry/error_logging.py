@@ -1,7 +1,5 @@
 """Logs repeated and persistent errors without flooding the log."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Generator, Hashable
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ This module is imported only after the program has set a tracer provider, which 
 and export. Arguments and results of calls are never put in a span.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import lru_cache
 

@@ -3,8 +3,6 @@
 The headers are untrusted. Parsing never raises, and its result is always safe to send as a header.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

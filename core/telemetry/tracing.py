@@ -5,8 +5,6 @@ where it sees only the message's context. Nothing is attached if nothing is set.
 validated, and unreadable incoming values are ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import Context, ContextVar

@@ -4,8 +4,6 @@ Such a program must keep working, so nothing is raised. A warning is logged at t
 once for each process and subject, and names the remedy. A correct program sees none.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections import Counter

@@ -10,8 +10,6 @@ validated before it is encoded, also because cbor2 recurses on the C stack: a va
 thousand levels deep would crash the process.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Converts a user's value to its plain form in one walk."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.core.errors import LimitExceeded, UsageError

@@ -4,8 +4,6 @@ The checks match what `codec.py` can decode. `fits` is a fast check that may rej
 `check_value` is the complete check, and reports what is wrong and where.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection
 from dataclasses import fields, is_dataclass

@@ -4,8 +4,6 @@ An unauthenticated connection gets little memory and time, and has no effect. A 
 delivers no further bytes. No error from `accept()` stops the listener permanently.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

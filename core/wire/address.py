@@ -1,7 +1,5 @@
 """Parses and classifies "host:port" addresses."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 
 from quorate.core.errors import ConfigError

@@ -3,8 +3,6 @@
 A secret never appears in a message, a log line or a repr.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from dataclasses import dataclass, field

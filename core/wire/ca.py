@@ -3,8 +3,6 @@
 Its certificates pass the strict RFC 5280 checks that Python's default context makes.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ are inconsistent, or worse than those in use, are ignored. A problem is logged o
 until the next tick, because the files may still be being written.
 """
 
-from __future__ import annotations
-
 import datetime as dt
 import logging
 import os

@@ -5,8 +5,6 @@ Invariants:
 - A lookup outlives the attempt that started it, and its answer serves the next attempt.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable, Sequence

@@ -6,8 +6,6 @@ it is told to retry. If the old connection sends anything after that, two proces
 ID, and the newcomer is told so.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.core.wire.handshake import AuthenticatedPeer, Code, Refusal

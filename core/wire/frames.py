@@ -8,8 +8,6 @@ size and number. After a `ProtocolError` the decoder is unusable and its connect
     PING, PONG, ACK   payload = number u64
 """
 
-from __future__ import annotations
-
 import struct
 from enum import IntEnum
 from typing import Final

@@ -17,8 +17,6 @@ holds both `about` maps, unless the peer sent none: it is then refused for its r
 its secret. With TLS, the certificate proves the ID and the proofs are empty.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum, StrEnum

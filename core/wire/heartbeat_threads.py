@@ -6,8 +6,6 @@ connections, which replace no others. The handshake's `about[KEY]` says which of
 connecting. The first release would mistake the thread for its host, so it gets no such connections.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.core.wire.peer_metadata import PeerMetadata

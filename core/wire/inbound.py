@@ -4,8 +4,6 @@ An unauthenticated connection never reaches a hook. Each peer has one current in
 and a replaced one delivers no messages. Each problem is reported once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 At a limit, quorate rejects, drops and counts, or closes the connection. No buffer grows unbounded.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields
 from enum import IntEnum
 

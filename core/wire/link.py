@@ -5,8 +5,6 @@ the link goes down, its queued messages are dropped and counted, and their sende
 decisions are in `handshake.py`, `send_queues.py`, `pacer.py` and `liveness.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl

@@ -5,8 +5,6 @@ both directions. An ack returns on the ping's own connection, so it proves only 
 The round-trip time is smoothed as in TCP (RFC 6298, 2.3).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.core.structures.dicts import drop_oldest

@@ -2,8 +2,6 @@
 dicts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -1,7 +1,5 @@
 """The interface of a host's connections, implemented by `Mesh` and by the simulator."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 

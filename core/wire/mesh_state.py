@@ -1,7 +1,5 @@
 """The state shared by all connections of a mesh: event loop, limits, identity and counters."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

@@ -1,7 +1,5 @@
 """The connections that a host opens to other hosts."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable

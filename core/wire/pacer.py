@@ -8,8 +8,6 @@ As in BBR, the bandwidth is measured from the spacing of acknowledgements. If ei
 busy, they are read in bursts. The estimate is then too high, and the window soon limits nothing.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from statistics import median_high

@@ -3,8 +3,6 @@
 This module checks only its shape and size.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, cast
 

@@ -5,8 +5,6 @@ takes one while its host is down. Each process allocates from blocks that it has
 processes do not collide. It claims a block by keeping the block's first port bound.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

@@ -14,8 +14,6 @@ Invariants:
   intermediate host can therefore keep the messages for which its own link has no room.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable

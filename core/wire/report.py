@@ -1,7 +1,5 @@
 """Builds a mesh's reports: this host's row of the reachability matrix, and its counters."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from quorate.core.wire.inbound import Peer

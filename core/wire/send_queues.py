@@ -5,8 +5,6 @@ agents use both. Each lane keeps its order. A long message is chunked as it is s
 urgent message waits for one chunk at most.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 from typing import Final

@@ -4,8 +4,6 @@ Both hosts must present a certificate from the cluster's CA. The handshake check
 the host ID, so `check_hostname` is deliberately off.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable
 from contextlib import suppress

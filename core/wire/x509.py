@@ -3,8 +3,6 @@
 The `ssl` module does not expose those. Peers' certificates are validated only by OpenSSL.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -1,7 +1,5 @@
 """Generates the pages of the API reference, which mkdocstrings then fills from the docstrings."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterator
 from typing import Any

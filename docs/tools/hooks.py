@@ -1,7 +1,5 @@
 """MkDocs hooks that add the API reference, the scripts, and the linked repository files."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

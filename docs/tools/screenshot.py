@@ -3,8 +3,6 @@
 The cluster runs for 15 minutes to fill the charts, or for the number of seconds given as argument.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import math

@@ -1,7 +1,5 @@
 """Downloads the JavaScript libraries that let the site work without a network or a web server."""
 
-from __future__ import annotations
-
 import logging
 import subprocess
 import tarfile

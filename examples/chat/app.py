@@ -1,7 +1,5 @@
 """One process of the chat example: a host and a web server. `run.py` starts three of them."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import socket

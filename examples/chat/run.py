@@ -9,8 +9,6 @@ browser. A killed process is restarted. A second tab follows the chat, at any of
 Conversations are stored in `data/`. The example needs the extras `ai` and `examples`.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

@@ -1,7 +1,5 @@
 """The client of `failover.toml`: records the token of each report that the cluster has accepted."""
 
-from __future__ import annotations
-
 import quorate
 from quorate import chaos
 

@@ -14,8 +14,6 @@ Do not add `--workers`, because only one process can open a data folder. The HTT
 authentication. `service.py` shows the settings for hosts on several machines.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

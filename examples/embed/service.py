@@ -10,8 +10,6 @@ The service's own HTTP port has no authentication. `docs/guide/deployment.md` ex
 environment variables and the other files in this folder.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

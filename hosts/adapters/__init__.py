@@ -1,7 +1,5 @@
 """Back ends for other frameworks, each an optional extra. They use only quorate's public API."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Generator
 from contextlib import contextmanager
 

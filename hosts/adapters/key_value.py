@@ -6,8 +6,6 @@ full names, because long ones are shortened in the row's key.
 A store overrides private methods of py-key-value, so `quorate.key_value` checks its version.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Keys for arbitrary names, and access to a namespace that outlasts a change of leader."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from random import random

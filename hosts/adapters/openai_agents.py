@@ -11,8 +11,6 @@ Invariants:
     A generation that the head no longer names is never used again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import uuid

@@ -1,7 +1,5 @@
 """Checks that the installed release of a framework has what its adapter needs."""
 
-from __future__ import annotations
-
 import re
 import warnings
 from importlib import metadata

@@ -4,8 +4,6 @@ Invariant: an exchange's view renders to the same message as the events that wer
 omits every value that the exchange's messages have, so it adds little to their size.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace

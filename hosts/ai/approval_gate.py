@@ -1,7 +1,5 @@
 """Holds back the tools that a chat names in `ask_first`, however they were given to it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, Final

@@ -5,8 +5,6 @@ decisions on one request have the same request ID, so the Raft group keeps only 
 and a later question compete in the same way.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

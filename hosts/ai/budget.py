@@ -4,8 +4,6 @@ An estimate is taken before the request, and corrected to the provider's count a
 request keeps its estimate unless the provider rejected it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable
 from typing import Any, Final

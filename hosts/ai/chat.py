@@ -5,8 +5,6 @@ the model, and appends one event to the log. An answer that ends early leaves on
 next operation that extends the log moves the draft there first.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress

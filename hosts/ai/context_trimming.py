@@ -7,8 +7,6 @@ Invariant: what a rejected request leads to is stored only with the answer, so a
 never fit leaves the conversation as it was.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, Final, cast

@@ -7,8 +7,6 @@ of settings is stored as a cut that removes nothing.
 Invariant: the model never gets a tool call without its result, whatever is cut or hidden.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress

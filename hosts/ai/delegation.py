@@ -4,8 +4,6 @@ Invariant: the forwarded events depend only on the child's stored events. A step
 after a failover therefore emits the same events, and `StepOutput` stores each once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator

@@ -5,8 +5,6 @@ the tool call), not by the order in which it started, so tools can run concurren
 durable method, the agent behaves as usual.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable

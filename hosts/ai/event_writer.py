@@ -5,8 +5,6 @@ are written by the body, after the hooks that may redact them. Each has a name u
 written once, so a replay adds only what a crash lost, and events need no steps of their own.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator, Sequence
 from typing import Any, Final

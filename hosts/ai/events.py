@@ -4,8 +4,6 @@ They are stored as JSON objects in the run's "events" channel; `event_writer.py`
 is not stored. It comes from the run itself, so it exists however the answer ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress

@@ -4,8 +4,6 @@ An exchange contains its files if they are small. Otherwise it refers to them, a
 `{"file": key, "data": base64}` for each of their parts.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode, b64encode
 from collections.abc import AsyncIterator

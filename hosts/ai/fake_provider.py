@@ -4,8 +4,6 @@ It implements the documented protocol, so the provider's own client works with i
 from a script, and can be slow, truncated or errors.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -4,8 +4,6 @@ A file's bytes are stored beside the log, in parts. In the log, a text that desc
 its place, with a reference in its metadata. The model gets that text if the file was deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from hashlib import sha256

@@ -3,8 +3,6 @@
 It does not travel with the question, because a subclass's `say` takes no further argument.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final

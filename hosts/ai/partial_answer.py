@@ -7,8 +7,6 @@ Invariants: a tool starts only after a saved draft reports that it has not retur
 draft has a result, as providers require.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any, Final, Literal, NamedTuple

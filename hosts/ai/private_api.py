@@ -3,8 +3,6 @@
 Before you list another release as tested, also check the module names in `stack_inspection.py`.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

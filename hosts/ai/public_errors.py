@@ -1,7 +1,5 @@
 """Describes errors for a page. Their messages can hold secrets, so a page gets only their kind."""
 
-from __future__ import annotations
-
 import logging
 import re
 from typing import Any, Final

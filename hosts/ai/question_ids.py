@@ -4,8 +4,6 @@ A question's ID is that of its answer's run. Its key also survives an edit in a 
 `ChatApp` puts the key into the ID of each run that answers the same message.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Sequence

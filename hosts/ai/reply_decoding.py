@@ -1,7 +1,5 @@
 """Reads the recorded result of `Chat.say` back into a `Reply` with the chat's output type."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Hashable
 from contextlib import suppress

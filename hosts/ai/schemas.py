@@ -4,8 +4,6 @@ It knows only the common keywords and accepts what it does not know. The tool's 
 follows before the tool runs.
 """
 
-from __future__ import annotations
-
 import operator
 from typing import Any, Final
 

@@ -4,8 +4,6 @@
 takes seconds, so it happens in a thread, and all chats on a host share the result.
 """
 
-from __future__ import annotations
-
 import asyncio
 import difflib
 from collections.abc import Callable, Mapping, Sequence

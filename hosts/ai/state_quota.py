@@ -6,8 +6,6 @@ events up to its version. The other events are then deleted, a batch in each tur
 Invariant: room is made only before an answer reads the log, while no other answer has read it.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import LimitExceeded

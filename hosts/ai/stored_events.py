@@ -4,8 +4,6 @@ What only a page needs is in an event's field "page". An event that only a page 
 an empty text delta, which other readers count but do not show.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any, Final

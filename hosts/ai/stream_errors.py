@@ -1,7 +1,5 @@
 """Classifies the errors of a model, and recognises a stream that was cut off."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Final

@@ -4,8 +4,6 @@ A reasoning model can be silent for many minutes, but not in the middle of its t
 has a short limit. Providers' clients drop keepalives, so the bytes of the response are watched too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable

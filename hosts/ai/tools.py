@@ -4,8 +4,6 @@ The model chooses only the arguments; it cannot choose the agent or call an unli
 call uses its step's ID as the request ID, so the agent handles it once even if the step is retried.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

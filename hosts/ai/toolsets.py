@@ -5,8 +5,6 @@ with. The layers cover the rest: custom toolsets, and tools that a wrapper or a 
 They also see each name that a tool has on its way to the model, before and after any prefix.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass, field

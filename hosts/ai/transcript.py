@@ -4,8 +4,6 @@ Invariants: at most one draft is stored. It moves to the log before any other ex
 draft is written, unless that one contains all its tool calls.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial

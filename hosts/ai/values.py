@@ -1,7 +1,5 @@
 """The values that a chat returns to its callers."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable
 from typing import Any, Literal, NamedTuple, Protocol
 

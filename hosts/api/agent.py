@@ -4,8 +4,6 @@ Its methods delegate to the agent's activation and to the host's services. The a
 attached before `__init__` runs, and stays until the agent leaves this host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, ClassVar, Self, cast

@@ -3,8 +3,6 @@
 The Raft group decides every change.
 """
 
-from __future__ import annotations
-
 import asyncio
 import builtins
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping

@@ -3,8 +3,6 @@
 `Agents` checks arguments, and calls a host's `AgentService` or its counterpart on a client.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import (

@@ -1,7 +1,5 @@
 """Defines `quorate.Client`, the API that hosts and connected clients have in common."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from types import TracebackType

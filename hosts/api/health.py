@@ -1,7 +1,5 @@
 """Diagnoses the cluster's health from the reports of its members."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

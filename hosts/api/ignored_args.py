@@ -4,8 +4,6 @@ A class takes part with a method `unused_args(args)`, which returns the names of
 use, and a class attribute `_args_advice`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """The entries that `agents.list` and `agents.find` return, and the filters of `list`."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Final, NamedTuple
 

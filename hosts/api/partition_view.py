@@ -5,8 +5,6 @@ return counts earlier if another peer is lost meanwhile. A peer is reachable whe
 both directions. A dead peer cannot be distinguished from an unreachable one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Literal, NamedTuple
 

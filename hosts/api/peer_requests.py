@@ -4,8 +4,6 @@ Each request is one RPC method. The responsible host answers it from memory. A r
 be delivered fails by its deadline.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

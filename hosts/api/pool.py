@@ -5,8 +5,6 @@ load is the number of this process's calls that it has not answered, so a slow o
 fewer calls. A call moves to another member only if it certainly did not run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import math

@@ -7,8 +7,6 @@ Invariants:
   is lost by then, so whatever the function has left running stays fenced.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import sys

@@ -3,8 +3,6 @@
 A plan consists of plain values. They become the `args` of one built-in agent that carries it out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The stored form of a typed proxy's start options, with which any host can start its agent."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, cast
 

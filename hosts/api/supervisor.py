@@ -6,8 +6,6 @@ start, which might crash this host. A running child that only lost its host is n
 because it fails over with its state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial

@@ -4,8 +4,6 @@ Each user-supplied name becomes exactly one path segment. Slashes, percent signs
 all-dot segments are percent-encoded, so a name can neither end its segment nor escape from it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from urllib.parse import quote, urlencode, urlsplit

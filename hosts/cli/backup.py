@@ -4,8 +4,6 @@ Results go to standard output. Prompts go to standard error, as does progress if
 A command that asks for confirmation changes nothing until the user agrees.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Argument definitions for `quorate restore` and `quorate recover`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.hosts.settings.path_arguments import path_string

@@ -5,8 +5,6 @@ runs in a daemon thread that can be abandoned. Without a loop, a coroutine that 
 this module completes in a single step.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable, Coroutine

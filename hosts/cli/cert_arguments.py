@@ -1,7 +1,5 @@
 """Argument definitions for `quorate certs`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.hosts.settings.path_arguments import path_string

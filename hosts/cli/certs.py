@@ -4,8 +4,6 @@ Invariants: A private key is never replaced. All input is validated before anyth
 Certificates are replaced atomically, so running hosts may read from the folder.
 """
 
-from __future__ import annotations
-
 import argparse
 import ipaddress
 import json

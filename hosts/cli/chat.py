@@ -4,8 +4,6 @@ Replies go to standard output and everything else to standard error. The convers
 the cluster, so it outlives the command.
 """
 
-from __future__ import annotations
-
 import argparse
 import secrets
 import sys

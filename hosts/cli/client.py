@@ -6,8 +6,6 @@ cause an unknown outcome. A follower's leader hint is followed once, and never f
 HTTP, which would expose the token.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import aclosing, asynccontextmanager

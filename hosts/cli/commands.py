@@ -1,7 +1,5 @@
 """Builds the commands of `hosts/operations`, and turns their arguments into HTTP requests."""
 
-from __future__ import annotations
-
 import argparse
 import io
 import json

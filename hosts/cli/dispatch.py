@@ -1,7 +1,5 @@
 """Dispatches the commands that contact a running host, and prints the result as JSON or text."""
 
-from __future__ import annotations
-
 import argparse
 import os
 

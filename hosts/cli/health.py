@@ -5,8 +5,6 @@
 leader.
 """
 
-from __future__ import annotations
-
 import argparse
 import time
 from contextlib import suppress

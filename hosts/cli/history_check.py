@@ -4,8 +4,6 @@ Only the verdict goes to standard output. The exit code is 0 for held, 1 for bro
 usage or a malformed history, and 3 for unknown.
 """
 
-from __future__ import annotations
-
 import argparse
 
 from quorate.consistency.check import models

@@ -5,8 +5,6 @@ service logs the reason and exits with 1. Standard output gets only one line, wi
 addresses.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -4,8 +4,6 @@ Every failure raises `Problem`. After a network failure, the outcome of a write 
 only if sending had not begun. The path is sent unchanged, and redirects are not followed.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import ssl

@@ -4,8 +4,6 @@ Invariant: no process of the command's group outlives the lock. The group is kil
 release, before a lost lease can expire, and when this process dies.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

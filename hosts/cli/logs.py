@@ -4,8 +4,6 @@ Only the command configures `logging`; an application that embeds a host does th
 libraries never log below the warning level.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Iterable

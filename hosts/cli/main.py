@@ -4,8 +4,6 @@ The exit code is 0 for success, 1 if the request was refused or the cluster is u
 for wrong usage. A traceback always means a bug in quorate.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Callable, Coroutine, Sequence

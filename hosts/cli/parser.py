@@ -4,8 +4,6 @@ Every subcommand accepts `--json`. Those that contact a host also accept `--admi
 `--token` and `--timeout`.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

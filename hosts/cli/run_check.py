@@ -1,7 +1,5 @@
 """`quorate run check`: replay the open runs of a cluster or a backup file against new code."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections import defaultdict

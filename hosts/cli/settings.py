@@ -3,8 +3,6 @@
 `hosts/settings/config.py` validates the values.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 from typing import Any, cast

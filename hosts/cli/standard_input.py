@@ -1,7 +1,5 @@
 """Reads standard input for all commands. Like settings files, it must be UTF-8."""
 
-from __future__ import annotations
-
 import io
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Implements `quorate upgrade finalize`."""
 
-from __future__ import annotations
-
 import argparse
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The commands that follow a stream: the watches of keys, topics and runs."""
 
-from __future__ import annotations
-
 import argparse
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Applies the admission rule to the calls and replies that wait for a client's connection."""
 
-from __future__ import annotations
-
 from quorate.core.calls.admission import LineStatistics, Ticket
 from quorate.core.calls.link_admission import LinkAdmission, LinkSpeed, flow_by_size
 from quorate.core.errors import Overloaded

@@ -1,7 +1,5 @@
 """Forwards the calls of `client.agents` to the `Agents` of a host."""
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Tracks which hosts refuse a client's token, or have a certificate or release that it refuses."""
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

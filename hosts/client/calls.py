@@ -4,8 +4,6 @@ Each attempt is one request to the connected host, which sends the message as it
 conversion, retries and stream resumption happen in the client, with the same code that hosts use.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from functools import partial

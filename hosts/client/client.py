@@ -4,8 +4,6 @@ A client starts once, and stops once within a bounded time. Its locks, names and
 on leases that the client renews itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

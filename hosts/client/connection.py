@@ -7,8 +7,6 @@ Invariants:
 - A host that is leaving keeps its connection until it has answered the calls that it received.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -1,7 +1,5 @@
 """A client's part in consumer groups. A host runs its rounds: see `topics/remote_groups.py`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from itertools import islice

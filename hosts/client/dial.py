@@ -9,8 +9,6 @@ Invariants:
 - A host of another cluster, or of a release before `PREVIOUS_RELEASE`, is never used.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import os

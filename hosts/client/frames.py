@@ -5,8 +5,6 @@ call, the host sends any number of stream items (pieces) and then exactly one fi
 client reopens a flow control window as it reads the items.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from typing import Annotated, Any, Final

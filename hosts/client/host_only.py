@@ -4,8 +4,6 @@ A client has every public name of a host. A method that is added to the host's A
 automatically until the client implements it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NoReturn
 

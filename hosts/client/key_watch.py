@@ -1,7 +1,5 @@
 """Watches a list of keys in one call. The host filters the events, so no other value is sent."""
 
-from __future__ import annotations
-
 from typing import cast
 
 from quorate.core.coordination.kv import KV

@@ -1,7 +1,5 @@
 """Calls an operation of `hosts/operations` by name, for a method without a call of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from typing import Any
 

@@ -6,8 +6,6 @@ Invariants:
 - Stream items that have arrived are delivered before the end or the error.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import deque

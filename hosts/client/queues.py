@@ -1,7 +1,5 @@
 """Forwards the calls of `client.queue` to the `Jobs` of a host."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

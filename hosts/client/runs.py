@@ -3,8 +3,6 @@
 Where a host reads a run's state from memory, a client returns the last state that it received.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress

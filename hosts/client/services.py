@@ -3,8 +3,6 @@
 This module also imports all that the methods of `RemoteClient` import when they are called.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Any, Final, cast

@@ -4,8 +4,6 @@ A class is sent as its kind, never as code. Tasks and sessions that own agents u
 leases, so their agents survive the loss of a host and stop with the client.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any

@@ -5,8 +5,6 @@ client's session is therefore just its token, each call returns the next token, 
 session run one at a time.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -5,8 +5,6 @@ everything after the last cursor that it read. An error of the watched object ar
 distinguish it from a connection error.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Any, Self

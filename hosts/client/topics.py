@@ -3,8 +3,6 @@
 A handle's options are sent with every call until one call has been answered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any

@@ -3,8 +3,6 @@
 A client tracks its leases by its own clock, as a host does, so they do not depend on any one host.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress

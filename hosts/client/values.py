@@ -9,8 +9,6 @@ frequent bodies have only scalars and sequences. They are *untagged*, and their 
 lists.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import cache
 from importlib import import_module

@@ -4,8 +4,6 @@ A host starts once, and stops once within a bounded time. If its disk fails or i
 invariant violation, it stops serving and reports the reason. It never attempts a repair.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -6,8 +6,6 @@ SIGTERM the process exits even if a task ignores cancellation, a thread keeps ru
 blocked.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

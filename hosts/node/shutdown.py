@@ -3,8 +3,6 @@
 Each wait ends at its own limit or at the end of its phase, whichever comes first.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress

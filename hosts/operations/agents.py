@@ -1,7 +1,5 @@
 """Named agents (actors). The operations mirror `host.agents`."""
 
-from __future__ import annotations
-
 import re
 from argparse import Namespace
 from collections.abc import Iterable

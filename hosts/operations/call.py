@@ -1,7 +1,5 @@
 """The context in which a handler runs, whichever transport delivered its request."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """The clients that are connected to the hosts of the cluster."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Any
 

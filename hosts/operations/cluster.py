@@ -1,7 +1,5 @@
 """This host's view of the Raft group, its counters, and the connectivity between hosts."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Annotated, Any, Final
 

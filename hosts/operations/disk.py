@@ -1,7 +1,5 @@
 """Disk space: what uses it on this host, returning free pages, and the limit of the history."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any
 

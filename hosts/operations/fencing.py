@@ -4,8 +4,6 @@ The token identifies the holder's claim. The write then carries that claim as it
 write in the block of a Python lock, and the state machine checks it (`core/system/fence.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
 from typing import Annotated, Any, Final

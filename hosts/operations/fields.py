@@ -5,8 +5,6 @@ path if the route names it. Otherwise it travels in the query of a GET or DELETE
 body of other methods. A marker overrides that. `| None` means that a field may be omitted.
 """
 
-from __future__ import annotations
-
 from functools import cache, cached_property
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, Union, cast, get_args, get_origin

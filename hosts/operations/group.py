@@ -4,8 +4,6 @@ They have no routes. A client runs the same `KV`, `Registry` and `Leases` classe
 sends their commands and reads through these calls.
 """
 
-from __future__ import annotations
-
 from quorate.hosts.operations.operation import ClientCall
 
 CLIENT_HANDLERS = "group"

@@ -1,7 +1,5 @@
 """Rate limits and circuit breakers. The operations mirror `host.limit` and `host.breaker`."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from msgspec import Struct

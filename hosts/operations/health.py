@@ -1,7 +1,5 @@
 """The probes and metrics of this host, and the health of the whole cluster."""
 
-from __future__ import annotations
-
 from typing import Any, Literal
 
 from msgspec import Struct

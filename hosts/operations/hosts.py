@@ -1,7 +1,5 @@
 """The hosts that run agents: their load, labels and capacity, and draining them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Annotated, Any
 

@@ -1,7 +1,5 @@
 """Lets an operation that consists of several commands honour a request ID."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

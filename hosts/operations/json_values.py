@@ -16,8 +16,6 @@ as {"$other": "its repr"}. These two forms cannot be sent back. Any other key th
 such as `$schema`, is an ordinary key.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import math

@@ -3,8 +3,6 @@
 `hosts/server/kv.py` adds the entity tags and conditional headers of HTTP.
 """
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 

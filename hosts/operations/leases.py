@@ -3,8 +3,6 @@
 Unlike a lease from `host.leases.grant`, such a lease is not renewed by the host.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container
 from typing import TYPE_CHECKING, Annotated, Any, Final

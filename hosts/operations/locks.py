@@ -4,8 +4,6 @@ These claims wait in the same queues as those of `host.lock` and `host.election`
 state for them, so each request can go to another host.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 from msgspec import UNSET, Struct

@@ -1,7 +1,5 @@
 """The membership and leadership of the Raft group. The operations mirror `host.members`."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from msgspec import UNSET, Struct, UnsetType

@@ -1,7 +1,5 @@
 """The declarations that the table consists of: operations, their commands and client calls."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping

@@ -1,7 +1,5 @@
 """Cuts the results of list operations into pages."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Annotated, Any, Final
 

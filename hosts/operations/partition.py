@@ -1,7 +1,5 @@
 """Network partitions as one host sees them. The operations mirror `host.partition`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import Struct

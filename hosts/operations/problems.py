@@ -4,8 +4,6 @@
 problem always has an `outcome`. An `Unavailable` problem also has `leader` if one is known.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 from typing import Any

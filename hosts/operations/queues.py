@@ -3,8 +3,6 @@
 A worker finishes a job with the token that it got on taking the job, through any host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """The current holders of names, locks and elections."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal

@@ -3,8 +3,6 @@
 Reads return the cluster's current state. An event's ID is its cursor, which is valid on every host.
 """
 
-from __future__ import annotations
-
 import time
 from argparse import Namespace
 from datetime import UTC, datetime, timedelta

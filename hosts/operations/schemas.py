@@ -4,8 +4,6 @@ A struct's name is the title of its schema, and so the name of a class in a gene
 request allows only its named fields. A response may gain more fields.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cache
 from typing import Any, Final, cast

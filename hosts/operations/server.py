@@ -1,7 +1,5 @@
 """What the HTTP server itself provides: its description, the dashboard and the client socket."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal
 

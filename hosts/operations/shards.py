@@ -1,7 +1,5 @@
 """Who runs each singleton and shard."""
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Iterator
 from string import digits

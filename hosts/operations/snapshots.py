@@ -1,7 +1,5 @@
 """Snapshots of this host, and backups of the whole cluster."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Counts the failed work that the cluster stores, for the dashboard's front page."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from contextlib import suppress

@@ -4,8 +4,6 @@ A read reports its consistency level, and a write returns its receipt. The calle
 session by sending the session token of a response with its next request.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 

@@ -4,8 +4,6 @@ A resource is a module of this package. Its operations are its module attributes
 `Operation`, and its other client calls are in `CLIENT_CALLS`.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from importlib import import_module
 from types import ModuleType

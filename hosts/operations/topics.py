@@ -4,8 +4,6 @@ A member of a consumer group ends a message with the token that it got on taking
 through any host.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal

@@ -1,7 +1,5 @@
 """Transactions as JSON, which this module translates for `KV.txn`."""
 
-from __future__ import annotations
-
 import operator
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 

@@ -1,8 +1,6 @@
 # pyright: reportPrivateUsage=false
 """What a broker's adapter needs beyond `Queue`, because its framework decides how a job ends."""
 
-from __future__ import annotations
-
 from asyncio import get_running_loop
 from collections.abc import Awaitable, Callable
 from typing import Any, Final

@@ -4,8 +4,6 @@ Invariant: no slot gets a job while `limit` slots have one. Fetchers whose queue
 turns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 Wake = Callable[[], object]

@@ -1,7 +1,5 @@
 """Validates the arguments of queue calls. Each function raises `UsageError`."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S

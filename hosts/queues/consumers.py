@@ -3,8 +3,6 @@
 A registry is kept in memory, and never affects who gets a job.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 Each job keeps others out for a limited time only, because jobs may wait for each other.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from contextlib import suppress

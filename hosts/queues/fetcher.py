@@ -7,8 +7,6 @@ terms accept offers, its turn can bring the jobs themselves, which its next requ
 Invariant: a job that was taken reaches a worker or is handed back, also after a cancellation.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Sequence

@@ -4,8 +4,6 @@ Invariants: a take is renewed while its handler runs. An attempt counts only if 
 and was not interrupted by a shutdown. A result is reported until the cluster answers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

@@ -1,7 +1,5 @@
 """Defines `Job`, the public handle for one job of a queue."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Generator
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, Unpack

@@ -4,8 +4,6 @@ The state machine decides every change. This module validates the calls, combine
 commands, and reads the outcome from the local state. Every operation is idempotent.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import sys

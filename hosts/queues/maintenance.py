@@ -5,8 +5,6 @@ its ttl, or when cluster time says so and its worker has had time to reach this 
 commits are slow, an expiry also waits for the extensions that may be on their way.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine, Iterator
 from itertools import islice

@@ -5,8 +5,6 @@ queue, so any host may repeat that command. The agent's host sends it when the t
 leader sends it for whatever remains. A job stays in the outbox while its queue is full.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import types

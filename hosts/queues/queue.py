@@ -4,8 +4,6 @@ A pipeline is a queue whose jobs pass through stages. One commit records the res
 makes it the input of the next.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence

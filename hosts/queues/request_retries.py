@@ -1,7 +1,5 @@
 """Retries the requests of workers, which have no deadline, through elections and partitions."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

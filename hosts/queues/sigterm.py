@@ -5,8 +5,6 @@ Python lets only the main thread install a handler. Another thread uses `faultha
 at the signal, that writes a traceback to a socket, which wakes a thread of this module.
 """
 
-from __future__ import annotations
-
 import _thread
 import asyncio
 import faulthandler

@@ -6,8 +6,6 @@ is offered to an absent waiter would wait until its take expires, so such waiter
 Invariant: only the host through which a standing take was sent delivers its offer, at most once.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What workers and hosts tell each other about jobs."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 

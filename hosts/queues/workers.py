@@ -3,8 +3,6 @@
 Invariant: a job that was taken reaches its taker or is handed back, also after a cancellation.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence

@@ -1,7 +1,5 @@
 """Changes jobs through the job commands of the state machine."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterator, Sequence

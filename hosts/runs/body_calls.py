@@ -10,8 +10,6 @@ calls with the wrong records. A read of one key is recorded only before the body
 Otherwise a replay would see that write too early, and take another path.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable

@@ -5,8 +5,6 @@ equal content, if the body has not left that record behind. It gets one with oth
 UUID or a time, only at the very same place: see `HistoryPoint`.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import defaultdict
 from collections.abc import Callable, Mapping

@@ -6,8 +6,6 @@ An attempt of a step may take another path than the last one, so there a call is
 content.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Mapping

@@ -4,8 +4,6 @@ A link is a row of the parent's journal. It is written in the transaction that s
 child, so a child without a link does not exist. No I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple

@@ -4,8 +4,6 @@ Each operation compares the stored link with what is wanted, so any execution of
 it. A failed child is retried only if its link is from an earlier attempt of the parent or the step.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping

@@ -3,8 +3,6 @@
 The journal decides which steps those are. Each undo is recorded like a step, so it is done once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial

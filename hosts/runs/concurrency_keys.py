@@ -7,8 +7,6 @@ Invariants: a key's count equals its places that are slots, and changes only in 
 changes them. A slot is freed only while its run has ended. A key without runs has no rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple

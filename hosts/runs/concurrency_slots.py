@@ -4,8 +4,6 @@ The leader's host does this when a run or its place changes. A new leader first 
 a page at a time. Keys take turns, and each gets one bounded transaction per turn.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Coroutine, Iterable

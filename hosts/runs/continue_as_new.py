@@ -4,8 +4,6 @@ The row `~continue` is the decision. Whichever host finds it deletes the other r
 the run's arguments and deletes that row in one transaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 

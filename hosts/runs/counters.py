@@ -4,8 +4,6 @@ A host remembers its last count of long runs. That is only a shortcut: without i
 read.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from itertools import chain, takewhile
 from typing import TYPE_CHECKING, Final

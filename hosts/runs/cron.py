@@ -6,8 +6,6 @@ due once. A line that names all 24 hours follows elapsed time instead, so it nei
 doubles.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from datetime import datetime, timedelta

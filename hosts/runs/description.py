@@ -7,8 +7,6 @@ A step leaves no row when it starts, so the host that has a run in memory is ask
 The transaction that unloads a run stores its position.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

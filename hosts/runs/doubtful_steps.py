@@ -6,8 +6,6 @@ run's `warning` and in `quorate.failures`. The commit of a later result deletes 
 A crash leaves no trace of an attempt, so a row is committed before each attempt of such a step.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final, Protocol
 

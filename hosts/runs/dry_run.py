@@ -1,7 +1,5 @@
 """Replays a run against given code without doing any work, for `quorate run check`."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 from functools import partial

@@ -5,8 +5,6 @@ results from the journal. When the agent leaves, everything is cancelled; `step_
 running steps finish first.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from contextvars import Context, copy_context

@@ -5,8 +5,6 @@ wait is recorded only when it is next in line, so a wait that an earlier result 
 result and takes no message.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Coroutine

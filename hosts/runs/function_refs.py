@@ -4,8 +4,6 @@ A reference is `self:attribute.path` or `module:attribute.path`. It is resolved 
 that the process has imported; nothing is imported for it.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ them on first use, covers ended runs only once those are asked for, and drops th
 Applying a log entry only notes which runs changed. All other work is done in slices.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final, NamedTuple

@@ -4,8 +4,6 @@ A row is written under the epoch of the agent's binding, so of two hosts that wo
 one succeeds. `keep` returns when the row is committed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final

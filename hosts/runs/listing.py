@@ -1,7 +1,5 @@
 """Reads pages of runs, a slice at a time, through the indexes of `index.py`."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

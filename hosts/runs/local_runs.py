@@ -4,8 +4,6 @@ The group lists each open run with the time at which it goes on. A run that leav
 that time only if its row has not changed, so it cannot sleep through a message.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

@@ -4,8 +4,6 @@ A field that an old row lacks has its default in `rows.py`. `History._lacks_path
 of old journals, and `schedule_times.py` corrects the times of old schedules.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

@@ -6,8 +6,6 @@ Once it emits a different one, all its earlier items are retracted first. A step
 committed before its result. Merging rows changes neither the items nor their numbers.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterator

@@ -7,8 +7,6 @@ The module itself implements `Interceptor`.
 A call is *foreign* if its proxy belongs to a client or to another host. It cannot start a child.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Generator
 from contextvars import Context, copy_context
 from functools import partial

@@ -1,7 +1,5 @@
 """A body's ask that takes effect once, and whose result a step records."""
 
-from __future__ import annotations
-
 import asyncio
 from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final, Self

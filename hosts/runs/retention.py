@@ -1,7 +1,5 @@
 """Cleans up after runs that have ended or have lost their agent."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Decides which rows `retry()` deletes, so that their steps are done again. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING
 

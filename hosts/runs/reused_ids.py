@@ -1,7 +1,5 @@
 """Recognises a start whose ID belongs to a run with other arguments."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from quorate.core.group.fingerprints import FINGERPRINT, is_reused, reuse_error

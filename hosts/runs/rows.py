@@ -6,8 +6,6 @@ receives them. Run ids and agent names contain no star. All rows are stamped, as
 commit writes them.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator
 from typing import Any, Final, Literal, NamedTuple

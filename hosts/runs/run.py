@@ -1,7 +1,5 @@
 """`Run`: a handle for one run (durable workflow), on a host or a client."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Generator
 from typing import Any, Unpack
 

@@ -4,8 +4,6 @@ Calls that are not awaited read this host's local copy. A change is applied only
 changed in the meantime.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

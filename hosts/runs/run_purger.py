@@ -4,8 +4,6 @@ Such an agent leaves a row for its incarnation. The leader's host deletes the en
 the row. Its open runs end first, as those of any dead agent do.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final

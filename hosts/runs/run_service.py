@@ -3,8 +3,6 @@
 One Raft command starts a run. From then on, the host of its agent executes it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial

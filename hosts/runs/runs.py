@@ -4,8 +4,6 @@ It checks arguments, and calls a `RunService`: directly on a host, and through t
 client.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Awaitable
 from typing import Any, Never, Unpack, cast

@@ -4,8 +4,6 @@ Every schedule is due at a cluster time. A calendar schedule also stores the wal
 this stands for, and is corrected when the two clocks move against each other.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from quorate.hosts.runs.cron import next_due_ms

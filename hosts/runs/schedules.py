@@ -8,8 +8,6 @@ The runs of a schedule with `overlap=False` share a key with a limit of 1 (`conc
 The key outlives the schedule's row, and also holds back a run that is retried.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from datetime import UTC, datetime

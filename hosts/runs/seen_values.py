@@ -4,8 +4,6 @@ The row of a step has a digest of each value that the step has read, so the chec
 Values are compared instead of versions, which works alike for all consistency levels.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Reads pages that can take too long for one iteration of the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Generator
 

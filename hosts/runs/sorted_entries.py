@@ -3,8 +3,6 @@
 Unlike `SortedNames`, this stores no keys, so several orders can share one string for each item.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable
 from typing import Final

@@ -6,8 +6,6 @@ repeat. A run that running work waits for is not held back, or that work could n
 a run inside a timeout, for as long as an earlier step keeps its agent here anyway.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Generator

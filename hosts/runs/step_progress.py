@@ -5,8 +5,6 @@ committed in the background, after the items that the step had emitted by then. 
 step's result deletes it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, Any

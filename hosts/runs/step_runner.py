@@ -5,8 +5,6 @@ function runs beside the mailbox. A step can be interrupted until its function h
 then on its result is recorded, so that it can be undone.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import Token

@@ -3,8 +3,6 @@
 Each call applies to the run whose body makes it, including from tasks that the body created.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Awaitable, Callable

@@ -6,8 +6,6 @@ of the run's agent is asked for the work in progress:
     runs.active [run ID] -> None if the run is not in memory, otherwise the fields of `Active`
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from contextlib import suppress

@@ -4,8 +4,6 @@ A deadline is recorded in cluster time, so that a later execution waits only for
 that the host read may have lagged, so a wait that depends on it lasts `REPORT_DELAY_MS` longer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import math

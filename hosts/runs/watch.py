@@ -4,8 +4,6 @@ They read this host's copy of the Raft group, so a reader puts no load on the ru
 reader needs no buffer. An iteration ends when the run ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

@@ -4,8 +4,6 @@ When its API starts, each host writes its admin address to the `quorate.admin` n
 any host can direct a client to the leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from quorate.core.wire.address import is_wildcard, join, parse

@@ -7,8 +7,6 @@ Lines that an unauthenticated client can cause are rate-limited, followed by a c
 the suppressed ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -5,8 +5,6 @@ A new connection evicts, in order of preference: a connection that has sent no r
 that has sent no request yet. A connection with a running request is never evicted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from typing import Final, Protocol
 

@@ -3,8 +3,6 @@
 A key's entity tag is its revision. Any other well-formed tag matches nothing and is not an error.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """/readyz and /v1/health, which report a failure as a 503 with the usual fields."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from quorate.hosts.node.health.readiness import not_ready_reason

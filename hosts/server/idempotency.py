@@ -4,8 +4,6 @@ The handlers deduplicate repeated requests. This check runs before them, so that
 different contents is not mistaken for a retry.
 """
 
-from __future__ import annotations
-
 import json
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Adds entity tags and conditional requests to the operations of `hosts/operations/kv.py`."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from quorate.hosts.operations import kv, problems

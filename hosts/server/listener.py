@@ -4,8 +4,6 @@ Invariants: A connection is admitted before anything is read from it, so the con
 never exceeded. No error from accept() stops the listener permanently.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

@@ -4,8 +4,6 @@ A name is the path through the nested dictionaries, joined by underscores. Keys 
 instances become labels. Counters end in `_total`, and units are spelled-out base units.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, cast

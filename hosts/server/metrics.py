@@ -5,8 +5,6 @@ reads `status()`, `statistics()` and the cluster's health. `*_total` values are 
 numbers are gauges, and strings are omitted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import tomllib

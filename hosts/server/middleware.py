@@ -6,8 +6,6 @@ its deadline. An exception becomes a problem with an `outcome`, which is `unknow
 error in a write. Writes and refusals are logged through `AuditLog`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping

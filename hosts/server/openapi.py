@@ -1,7 +1,5 @@
 """Generates the OpenAPI 3.1 document from the list of operations."""
 
-from __future__ import annotations
-
 import json
 import re
 import tomllib

@@ -3,8 +3,6 @@
 Parsing in one place keeps the errors consistent. An unknown query parameter is an error.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import zlib

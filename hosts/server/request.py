@@ -1,7 +1,5 @@
 """An HTTP request, with what the server has learned about it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any, Final

@@ -5,8 +5,6 @@ event cannot wait without holding their memory, so they may use a reserve. A cal
 reading is disconnected only when another needs its room.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

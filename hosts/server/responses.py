@@ -1,7 +1,5 @@
 """Builds the admin API's JSON responses from plain values."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any

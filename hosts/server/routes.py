@@ -1,7 +1,5 @@
 """Serves the operations of `hosts/operations` over HTTP: parses requests and sends responses."""
 
-from __future__ import annotations
-
 from functools import partial
 from pkgutil import resolve_name
 from typing import Any, Final, cast

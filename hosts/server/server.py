@@ -4,8 +4,6 @@ The server refuses to listen beyond loopback without a token and TLS. `close` en
 first, so that the host stops promptly. Call `drain` before it to let requests finish.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from dataclasses import dataclass

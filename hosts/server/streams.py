@@ -1,7 +1,5 @@
 """The HTTP handlers that stream their responses."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, Awaitable, Callable

@@ -7,8 +7,6 @@ Invariants:
 - No stream or client connection outlasts its token. Other requests in progress are answered.
 """
 
-from __future__ import annotations
-
 import hmac
 import logging
 import os

@@ -4,8 +4,6 @@ Each request uses only its own headers, regardless of earlier requests on the co
 response reports the IDs. A malformed header is ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

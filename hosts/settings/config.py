@@ -3,8 +3,6 @@
 An unknown key, a wrong type or a contradiction raises `ConfigError` before the host starts.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import difflib
 import math

@@ -3,8 +3,6 @@
 No other code in a host changes process-wide interpreter settings.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 

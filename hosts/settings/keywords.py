@@ -4,8 +4,6 @@ The dataclasses have the meanings and defaults. `tests/hosts/node/host/test_coex
 that both agree.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import TypedDict
 

@@ -1,7 +1,5 @@
 """Runs the program's main coroutine on uvloop if it is installed, or else on asyncio's loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

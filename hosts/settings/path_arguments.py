@@ -1,7 +1,5 @@
 """The `type=` of every command-line argument that names a file or a folder."""
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 

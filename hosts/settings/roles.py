@@ -6,8 +6,6 @@ changes the membership and takes backups, which contain the cluster's keys. No e
 this module contains a token.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Container, Mapping

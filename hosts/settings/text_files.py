@@ -3,8 +3,6 @@
 An error never shows a file's contents, which may include a secret.
 """
 
-from __future__ import annotations
-
 import io
 import re
 from typing import TYPE_CHECKING, Any, Final

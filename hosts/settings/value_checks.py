@@ -3,8 +3,6 @@
 No message from this module contains a value that may be a secret.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import warnings

@@ -9,8 +9,6 @@ Invariants:
   made in the block are cancelled, as in `async with`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from asyncio.events import _get_running_loop

@@ -5,8 +5,6 @@ it stops at program exit at the latest. A forked child opens its own connection,
 parent's objects alive without using them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import threading

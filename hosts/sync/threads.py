@@ -7,8 +7,6 @@ operating system thread. eventlet's locks, such as those of `logging`, do not wo
 threads. There the loop is a greenlet, which hides the loop from the others while it waits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import os

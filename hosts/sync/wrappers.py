@@ -8,8 +8,6 @@ that holds a resource or a stream position works only in the parent.
 # pyright: reportPrivateUsage=false
 # Handles define no public names, which could hide those of a facade or an agent.
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import threading

@@ -4,8 +4,6 @@ A facade is an API object that must be used on the event loop. Any other object 
 returned unchanged. Both the handles and the generator of `quorate/sync.pyi` follow these rules.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import AsyncIterable, Awaitable, Callable
 from copy import copy

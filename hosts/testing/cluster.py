@@ -3,8 +3,6 @@
 The hosts use real sockets on loopback and real LMDB files in a temporary folder.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import string

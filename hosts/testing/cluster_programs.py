@@ -4,8 +4,6 @@ In production, a supervisor starts the whole program again after a crash. This m
 for the hosts of the `quorate_cluster` fixture.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import sys

@@ -13,8 +13,6 @@ loop; otherwise this plugin does. A plain test passes its coroutines to `quorate
 `virtual=True` the same test runs in virtual time; see `quorate.chaos.virtual.cluster_fixture`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import difflib
 import functools

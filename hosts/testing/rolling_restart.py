@@ -1,7 +1,5 @@
 """One step of a rolling restart of a test cluster, as the deployment guide describes it."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING

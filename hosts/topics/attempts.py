@@ -5,8 +5,6 @@ been counted already. The count is taken back if the consumer never saw the mess
 message is claimed with no attempts, and is counted by the first round after its handler starts.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from quorate.core.calls.retry import Retry, backoff_s

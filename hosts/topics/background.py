@@ -6,8 +6,6 @@ with a progress mark, on condition that the mark is unchanged. Any host can ther
 unknown outcome needs no handling.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial

@@ -5,8 +5,6 @@ leader records a large backlog in a row. Only then does a publisher measure it a
 be out of date.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from operator import attrgetter

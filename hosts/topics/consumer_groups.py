@@ -10,8 +10,6 @@ Processes with idle members wait in a line, and only its head claims. The line o
 claims are safe without it, and a head that does not react is passed over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Final, NamedTuple
 

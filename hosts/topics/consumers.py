@@ -7,8 +7,6 @@ For fast handlers, a round prefetches a *batch* of further messages. No round ru
 ends, so a round knows that every held message has started, and cannot overtake a prefetched one.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections import deque

@@ -4,8 +4,6 @@ A dead letter has its own copy of the message, so it outlives the topic's retent
 until the message is done, and a retry reads it from there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from dataclasses import dataclass, field

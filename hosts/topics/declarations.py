@@ -5,8 +5,6 @@ group anyway wait for them first. A class's handlers are those of its highest ve
 one version, of the host that registered it last.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple

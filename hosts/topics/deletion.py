@@ -4,8 +4,6 @@ Messages are dropped as by retention, so a consumer that misses them is notified
 had their position when the call began are affected.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

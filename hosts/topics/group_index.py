@@ -4,8 +4,6 @@ The index is loaded once, a page at a time, and then follows the applied entries
 group's *line*: the processes that have idle members, in the order in which they began to wait.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Iterator
 from heapq import heappop, heappush, merge

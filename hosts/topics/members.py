@@ -1,7 +1,5 @@
 """A member of a consumer group: it holds one message at a time and reports the result."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

@@ -6,8 +6,6 @@ learns the position up to which nothing matched. Other subjects therefore cost i
 cannot make it fall behind retention.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterator

@@ -4,8 +4,6 @@ Everything is validated before anything is written. Options and receipts have th
 for store updates.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Awaitable, Iterator
 from functools import cached_property, partial

@@ -10,8 +10,6 @@ Invariants:
   generation can then no longer claim or release a message.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Generator

@@ -6,8 +6,6 @@ routed to its handlers, except by a purge. A default size limit keeps the backlo
 A pack that is dropped in part is rewritten.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from bisect import bisect_right

@@ -7,8 +7,6 @@ computes the same receivers. The messages from one topic to one agent form one q
 order.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator

@@ -6,8 +6,6 @@ in that command. Publishers therefore never contend, and a turn's commit can inc
 is its kind and its names, separated by `*`.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple

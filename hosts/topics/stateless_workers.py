@@ -4,8 +4,6 @@ Each take has its own lease, so a message that is not finished in time is taken 
 dead host. Its token holds everything that any host needs to end the take.
 """
 
-from __future__ import annotations
-
 import asyncio
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable

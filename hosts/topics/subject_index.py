@@ -4,8 +4,6 @@ Patterns are indexed by their literal prefix and then by their literal suffix. O
 share both are compared one by one.
 """
 
-from __future__ import annotations
-
 from quorate.core.machine.patterns import Pattern
 from quorate.core.structures.prefix_index import PrefixIndex
 

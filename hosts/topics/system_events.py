@@ -5,8 +5,6 @@ group once, together with its progress mark. A host publishes its local events l
 even without a majority.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from typing import Any, Final

@@ -4,8 +4,6 @@ A handle calls a `TopicService`: directly on a host, and through the connection 
 Creating a handle sends nothing. Its options are sent to the cluster when it is first used.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any, Self, Unpack

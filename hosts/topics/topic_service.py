@@ -1,7 +1,5 @@
 """The operations behind `Topic`. `hosts/client/topics.py` has the same methods for a client."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 from dataclasses import dataclass

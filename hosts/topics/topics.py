@@ -4,8 +4,6 @@ A log entry without topic rows costs one check. Every host follows the topics th
 read, and the leader does the remaining work.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager

@@ -7,8 +7,6 @@ then writes it to the group, once and in strand order. Any other host does so if
 long. Only then is the key deleted.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping
 from operator import attrgetter

@@ -6,8 +6,6 @@ at the end of the log, and skips those messages when they appear in the log. Mes
 dropped before they were read cause an error, never a silent gap.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import suppress

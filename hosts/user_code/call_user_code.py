@@ -5,8 +5,6 @@ a daemon thread. A thread cannot be interrupted: a cancelled caller stops waitin
 to its end, and its result is discarded.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import threading

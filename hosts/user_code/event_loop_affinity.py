@@ -6,8 +6,6 @@ decision is made before the call, from the names in its code and the objects tha
 No code of the program runs for this.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dis
 import inspect

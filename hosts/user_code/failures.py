@@ -4,8 +4,6 @@ A quorate error stays unchanged. Any other exception becomes an `AgentError` wit
 and traceback.
 """
 
-from __future__ import annotations
-
 import traceback
 
 from quorate.core.errors import AgentError, QuorateError

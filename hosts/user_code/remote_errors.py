@@ -1,7 +1,5 @@
 """Carries a program's exceptions between processes."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Validates the IDs and values that runs and jobs store in the group, and reads large values."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.errors import LimitExceeded, NotCommitted, UsageError

@@ -1,7 +1,5 @@
 """The agent workload that all systems share (loads and watches), and how peers are found."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable

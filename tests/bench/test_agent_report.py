@@ -1,7 +1,5 @@
 """The agent figures in the report."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.bench.report.summary_stats import summary

@@ -1,7 +1,5 @@
 """The rendering of a report's blocks as text, Markdown and HTML."""
 
-from __future__ import annotations
-
 import re
 
 from quorate.bench.report.blocks import Heading, Lines, Prose, Table, as_html, as_markdown, as_text

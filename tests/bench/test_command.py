@@ -1,7 +1,5 @@
 """What `quorate bench` reports about peers, bad files, full disks and its duration."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import io

@@ -1,7 +1,5 @@
 """The comparison with another commit: its verdict, its usage errors, and real measurements."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

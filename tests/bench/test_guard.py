@@ -1,7 +1,5 @@
 """The regression guard's verdict, and that its counts are deterministic."""
 
-from __future__ import annotations
-
 import json
 import math
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Percentiles out of buckets agree with a sorted list, merged or not."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

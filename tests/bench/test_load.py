@@ -1,7 +1,5 @@
 """The load generator: what it counts, and what it does not."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

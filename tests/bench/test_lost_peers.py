@@ -1,7 +1,5 @@
 """A peer that does not start, or fails, is named with its reason, and the run goes on."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The overload benchmark: what its generator counts, its ratios, and a tiny run on real hosts."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import subprocess

@@ -1,7 +1,5 @@
 """The paired method: the order of the bursts, and what a ratio ignores and refuses."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from functools import partial

@@ -1,7 +1,5 @@
 """The contents of a report of result files, and how it handles plots without data."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from quorate.bench.__main__ import main

@@ -1,7 +1,5 @@
 """The pages show the one published run, and only a complete run is published."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The RESP client and the Redis load, against a minimal server."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """What the report says of a result, and what result files it takes."""
 
-from __future__ import annotations
-
 import copy
 import json
 import math

@@ -1,7 +1,5 @@
 """The work of simulated hosts is attributed correctly, and is the same in every run."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

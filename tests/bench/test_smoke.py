@@ -1,7 +1,5 @@
 """One tiny benchmark on a real group: it produces a result and leaves nothing running."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

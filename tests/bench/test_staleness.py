@@ -1,7 +1,5 @@
 """What counts as stale: versions and times of reads against those of the writes."""
 
-from __future__ import annotations
-
 from quorate.bench.load.staleness import Read, WriteTimes, staleness
 
 MS = 1_000_000

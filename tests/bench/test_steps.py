@@ -1,7 +1,5 @@
 """Steps of runs: how they are counted, and a DBOS that is not there."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import shutil

@@ -1,7 +1,5 @@
 """`quorate bench tradeoffs`: its options, what it finds on real hosts, and what it publishes."""
 
-from __future__ import annotations
-
 import json
 import math
 import os

@@ -1,7 +1,5 @@
 """Single calls at a slow pace: what is answered, what is raised, and when."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

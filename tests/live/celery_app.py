@@ -1,7 +1,5 @@
 """The Celery application of `test_celery.py`. Each run of a task leaves a line in a file."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -12,8 +12,6 @@ This checks memory instead. Clients come and go, and churn one host in this proc
 values. The exit code is 0 if the resident heap grew by at most 5% in the last quarter of the run.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

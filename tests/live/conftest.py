@@ -1,7 +1,5 @@
 """Fixtures for the tests that run real processes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Code that is shared by `test_examples.py` and related tests."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -6,8 +6,6 @@ It prints its hosts' HTTP addresses, waits for a line of input, forks, and print
 `--forget` injects a bug: children keep everything that they inherit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import multiprocessing

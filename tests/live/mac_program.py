@@ -1,7 +1,5 @@
 """Runs three hosts on an imitated Mac, and prints every sync as JSON."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

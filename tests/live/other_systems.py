@@ -4,8 +4,6 @@ The standard library and third-party packages pick their C code by platform, so 
 first and keep using Linux. Only quorate's own code sees the imitation.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import select

@@ -1,7 +1,5 @@
 """Starts hosts as `python -m quorate host` processes, queries them with the CLI, and stops them."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """`quorate host` with a disk whose syncs are slow between SIGUSR1 and SIGUSR2."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

@@ -1,7 +1,5 @@
 """The demo's agent scenario, extended with agents that keep acting after they were replaced."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import partial
 

@@ -4,8 +4,6 @@ It prints each acknowledged update immediately, one per line. The parent keeps t
 -9 destroys no evidence. It reads the commands `load`, `halt` and `dump` from standard input.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

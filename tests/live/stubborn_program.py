@@ -2,8 +2,6 @@
 tests.live.stubborn_program WHAT FOLDER`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -4,8 +4,6 @@ every agent goes on elsewhere, and nothing acknowledged is lost, doubled or out 
 Once each by default; with QUORATE_SOAK=1 again and again, the victims restarted in between.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

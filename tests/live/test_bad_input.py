@@ -2,8 +2,6 @@
 what failed, where, and what to do.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

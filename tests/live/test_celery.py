@@ -1,7 +1,5 @@
 """Runs real Celery workers on three host processes, and kills workers and the leader."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Real hosts behind a real Toxiproxy: a link that is cut is cut, in that direction, and heals."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress

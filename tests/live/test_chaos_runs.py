@@ -5,8 +5,6 @@ with a fault that showed no effect, is invalid and fails here like a broken one.
 clusters run at once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

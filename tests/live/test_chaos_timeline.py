@@ -1,7 +1,5 @@
 """A timeline written by hand in a user's pytest test gets a report with its faults."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

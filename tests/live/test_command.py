@@ -1,7 +1,5 @@
 """The CLI against three real hosts, following an operator's workflow from start to end."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

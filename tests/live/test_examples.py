@@ -1,7 +1,5 @@
 """The programs under `examples/`, run as their first lines say."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

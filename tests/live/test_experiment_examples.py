@@ -4,8 +4,6 @@ By default one example runs, without the time limits that a busy machine can mis
 QUORATE_SOAK=1, all of them run as they are shipped.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Ctrl-C during a live experiment leaves no process behind, not even a paused one."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

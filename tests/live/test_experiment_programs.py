@@ -1,7 +1,5 @@
 """Experiments whose hosts and clients are the user's own commands."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """A program forks workers beside its hosts and is killed; the workers live on and hold nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -6,8 +6,6 @@ seed of the choices is printed when a round fails; give it back as QUORATE_SEED 
 choices (the timing of a machine cannot be repeated).
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

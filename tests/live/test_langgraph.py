@@ -1,7 +1,5 @@
 """The LangGraph adapter through clients of three host processes, and on a blocking host."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -3,8 +3,6 @@
 Heartbeats keep the host's agents in place, but never cover a dead, suspended or partitioned host.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import json

@@ -1,7 +1,5 @@
 """Real processes join, leave and replace each other, authenticated by their certificates."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Imitations of macOS and Windows, each in a process of its own."""
 
-from __future__ import annotations
-
 import ast
 import errno
 import fcntl

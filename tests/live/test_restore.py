@@ -2,8 +2,6 @@
 survivor that continues after two of three folders are lost.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """SIGTERM ends a `quorate.run(main())` process, whatever is still running in it."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import subprocess

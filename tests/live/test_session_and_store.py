@@ -1,7 +1,5 @@
 """The Agents SDK session and the py-key-value store, through clients of three host processes."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import ExitStack
 

@@ -4,8 +4,6 @@ A test cannot suspend the machine, so it stops the process briefly and simulates
 after a suspend. The clock that counts suspended time has advanced, and the other has not.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import subprocess

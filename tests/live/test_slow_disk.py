@@ -1,7 +1,5 @@
 """The leader of three real processes gets syncs of 3 s, and the other hosts keep serving."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import time

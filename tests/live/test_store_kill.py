@@ -4,8 +4,6 @@ acknowledged as durable is there afterwards, on every host, byte for byte the sa
 Eight kills by default, two hundred with QUORATE_SOAK=1.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Two groups that have the names of their hosts, their addresses and their secret in common."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Hosts of this release and of the previous one show the same data of the first release."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """The Starlette examples under `uvicorn --workers`."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Two real processes on the wire: one is killed, frozen and thawed. Wall-clock time."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Three host processes for clients to connect to, whose leader a test can kill."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Uses both clients without the POSIX-only parts of Python. The argument is a host's admin port."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

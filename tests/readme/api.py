@@ -4,8 +4,6 @@ The API is every name that `quorate`, `quorate.ai` and `quorate.sync` export, pl
 a public method returns or a public attribute holds.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 from collections.abc import Iterator

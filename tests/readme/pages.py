@@ -1,7 +1,5 @@
 """Lists the pages of the manual and extracts their fenced code blocks."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 `make reference` rewrites the pages, and `test_generated_tables.py` fails if they are out of date.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import inspect
 import re

@@ -9,8 +9,6 @@ Invariants:
 - A line that ends with `# prints ...` is executed and prints exactly that.
 """
 
-from __future__ import annotations
-
 import builtins
 import symtable
 import sys

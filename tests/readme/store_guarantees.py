@@ -4,8 +4,6 @@ Each guarantee names the tests that fail if it is violated. A test checks that t
 that `docs/reference/stores.md` shows exactly these tables.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

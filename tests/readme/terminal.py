@@ -6,8 +6,6 @@ folder. If a host is given peers, those are started too, with the same list. All
 agent class that the pages use.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """The page about agents: it has every option of a class with its default, and every hook."""
 
-from __future__ import annotations
-
 import inspect
 import re
 

@@ -1,7 +1,5 @@
 """The page about clusters: its table has every setting, with its default and its options."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from pathlib import Path

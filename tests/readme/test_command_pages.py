@@ -1,7 +1,5 @@
 """Tables of commands, faults and models in the manual are complete and use the right names."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Any

@@ -1,7 +1,5 @@
 """The shell commands of a page work as described when run in order against real hosts."""
 
-from __future__ import annotations
-
 import io
 import json
 import sys

@@ -13,8 +13,6 @@
 - Each class in `MAIN` has an `Example` section with a fenced Python block that parses.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

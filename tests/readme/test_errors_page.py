@@ -1,7 +1,5 @@
 """The page about errors has all that a program can catch, each in its family."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

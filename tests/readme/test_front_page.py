@@ -1,7 +1,5 @@
 """Checks that the entry pages lead to every page, and that README figures were measured."""
 
-from __future__ import annotations
-
 import re
 
 from tests.tidy.source import ROOT

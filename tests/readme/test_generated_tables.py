@@ -1,7 +1,5 @@
 """The manual's generated tables agree with the code."""
 
-from __future__ import annotations
-
 import inspect
 import re
 

@@ -1,7 +1,5 @@
 """Checks that the built wheel installs into an empty environment and runs the README's program."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tarfile

@@ -1,7 +1,5 @@
 """Checks that each link within the repository points to an existing file and heading."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

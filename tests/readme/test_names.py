@@ -1,7 +1,5 @@
 """Every public name appears in the manual."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

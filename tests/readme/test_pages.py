@@ -1,7 +1,5 @@
 """Checks that the Python of every page runs as written, and that its shell commands parse."""
 
-from __future__ import annotations
-
 import ast
 import json
 import os

@@ -1,7 +1,5 @@
 """The page about Raft names each hazard once, and where it is closed is in the code."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The page about security: its settings and counters exist."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from typing import Any

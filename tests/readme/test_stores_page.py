@@ -1,7 +1,5 @@
 """The page about stores: its tables of promises are those that tests check."""
 
-from __future__ import annotations
-
 import ast
 import re
 

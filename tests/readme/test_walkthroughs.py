@@ -3,8 +3,6 @@
 Only the port numbers differ from the page, so that the test can run beside other clusters.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """Lists commands and options from the argument parser, to check the tables in the manual."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 

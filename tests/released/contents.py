@@ -4,8 +4,6 @@ This file must run unchanged on the release and on every later version. It uses 
 release had, and picks the fields of each row explicitly.
 """
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 from typing import Any

@@ -3,8 +3,6 @@
 Run it with the release's own code, from its checkout: `.venv/bin/python .../make.py ARCHIVE`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -4,8 +4,6 @@ The argument is {host id: keywords of `Host`}. For each line on standard input, 
 data and print everything that each of them reads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

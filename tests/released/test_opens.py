@@ -1,7 +1,5 @@
 """The folders of a released cluster, one of them of a killed host, open whole."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Bans that name the replacement."""
 
-from __future__ import annotations
-
 import ast
 
 from tests.tidy.source import LAYERS, Finding, Source

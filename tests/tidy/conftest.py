@@ -2,8 +2,6 @@
 time.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 

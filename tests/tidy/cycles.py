@@ -4,8 +4,6 @@ It checks the whole tree and every import. Imports for type checkers only, and i
 functions, couple two modules as much as any other.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

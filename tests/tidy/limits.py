@@ -1,7 +1,5 @@
 """The rule that the name of a limit includes its unit, and the list of accepted units."""
 
-from __future__ import annotations
-
 import ast
 
 from tests.tidy.source import Finding, Source

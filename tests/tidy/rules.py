@@ -5,8 +5,6 @@ To change a rule, change its table and give the reason there. To exempt one line
 tidy-ok: the reason`.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A source file as a value, and what rules find in it. Reads the working tree; knows no rule."""
 
-from __future__ import annotations
-
 import ast
 from dataclasses import dataclass
 from functools import cache, cached_property

@@ -2,8 +2,6 @@
 or is listed here with a reason.
 """
 
-from __future__ import annotations
-
 import inspect
 import typing
 from typing import Any

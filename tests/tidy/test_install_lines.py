@@ -1,7 +1,5 @@
 """No text tells a user to install one of this project's unpublished names from an index."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

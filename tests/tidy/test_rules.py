@@ -1,7 +1,5 @@
 """Each rule catches an example violation, and accepts similar valid code."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The working tree keeps every rule. A failure names the line and what to do instead."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Callable
 

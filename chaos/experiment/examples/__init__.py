@@ -1,7 +1,5 @@
 """The example experiments, which `quorate chaos example` copies into the current folder."""
 
-from __future__ import annotations
-
 import shutil
 import tomllib
 from pathlib import Path

@@ -5,8 +5,6 @@ error counts as `fail` only if the operation certainly did not happen; otherwise
 unknown. A client has at most one operation in flight.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

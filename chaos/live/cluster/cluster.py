@@ -4,8 +4,6 @@ The cluster always stops the processes that it started. It tracks stopped and pa
 in-process faults, so that `heal` can undo them all.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import time

@@ -7,8 +7,6 @@ still reach it.
 With `give` and `take`, clients can also pass values to clients on other hosts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

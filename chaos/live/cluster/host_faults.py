@@ -8,8 +8,6 @@ counters, and `heal` undoes lasting faults.
     await inject_fault(host, {"which": "disk-full"})    # see `INJECTIONS`
 """
 
-from __future__ import annotations
-
 import errno
 import threading
 from collections.abc import Awaitable, Callable, Mapping

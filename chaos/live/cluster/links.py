@@ -5,8 +5,6 @@ connects the hosts directly, `ProxyLinks` through Toxiproxy, and `relay.RelayLin
 process.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace

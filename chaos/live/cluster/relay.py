@@ -6,8 +6,6 @@ never inspect or change bytes, but can delay them. A host needs only its `dial` 
 them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing, suppress

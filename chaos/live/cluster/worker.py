@@ -11,8 +11,6 @@ The protocol is that of `quorate.chaos.process.json_lines`. SIGTERM, or `stop` w
 stops the clients and then the host gracefully.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

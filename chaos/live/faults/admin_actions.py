@@ -4,8 +4,6 @@ Workers perform them through the host's API (`quorate.chaos.live.cluster.host_fa
 for operators: one change at a time, and a disk is erased only after its host has left.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Any

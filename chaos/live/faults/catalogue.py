@@ -1,7 +1,5 @@
 """The class that injects each fault of the catalogue into real processes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -5,8 +5,6 @@ targets with the scene's random generator, and checks no invariants. A fault tha
 makes the test invalid.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping

@@ -4,8 +4,6 @@ A fault restores exactly the links that it changed, and skips links that already
 effect is measured with the hosts' own traffic counters.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from random import Random

@@ -3,8 +3,6 @@
 When a fault ends, stopped hosts restart on their unchanged disks, and paused hosts resume.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from quorate.chaos.live.faults.fault import ActiveFault, Fault, FaultContext, FaultEffect

@@ -4,8 +4,6 @@ They are injected inside the worker, into the host's storage layer and clock. Th
 disk and clock are unaffected. When a fault ends, a host that stopped because of it is restarted.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

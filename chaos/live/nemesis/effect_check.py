@@ -1,7 +1,5 @@
 """Checks, from the events in `faults.jsonl`, that every fault of a test had an effect."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

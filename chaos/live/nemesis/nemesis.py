@@ -8,8 +8,6 @@ cancellation. Each event goes to `on_fault` immediately, and `effect_check.py` e
     {"k": "fault", "phase": "skipped", "name", "t", "why"}        it could not begin or end
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping

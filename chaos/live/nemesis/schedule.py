@@ -7,8 +7,6 @@ a+b,c                 first a pair, then c
 none                  no faults
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from random import Random

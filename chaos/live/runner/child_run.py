@@ -4,8 +4,6 @@ The parent sends the options as one line of JSON. When that pipe closes, the tes
 interrupted and writes its results. Progress goes to standard error, and the result to `run.json`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -4,8 +4,6 @@ Each line is one map whose `:type` is `:invoke`, `:ok`, `:fail` or `:info`. A pr
 number after an unknown outcome, because Jepsen never reuses a crashed process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, cast
 

@@ -12,8 +12,6 @@ Events are written immediately, so that a killed test keeps its history, and sor
 link `latest` beside the folder points to the newest one.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -4,8 +4,6 @@ The cluster and its links report every change. This module turns the changes int
 that the nemesis writes, so that the test gets the same report.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextvars import ContextVar

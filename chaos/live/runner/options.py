@@ -1,7 +1,5 @@
 """The options and the result of a chaos test."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import shlex

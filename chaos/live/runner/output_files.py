@@ -1,7 +1,5 @@
 """The files that are written at the end of a test."""
 
-from __future__ import annotations
-
 import platform
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Formats the progress lines of a running test."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable
 from typing import Any

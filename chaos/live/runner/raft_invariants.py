@@ -5,8 +5,6 @@ it applies nothing beyond its commit index. A host that finds a digest mismatch 
 `verdicts.check_hosts` reports.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.consistency.check.verdict import Anomaly, Verdict

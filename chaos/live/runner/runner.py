@@ -5,8 +5,6 @@ checking and reporting. After an error or Ctrl-C, the cluster is still healed an
 partial history is checked and written. Such a test never passes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

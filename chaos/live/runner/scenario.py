@@ -4,8 +4,6 @@ The script calls methods of the workload in the host processes, injects its own 
 `cluster`, and checks the results itself. The demo and the live tests are such scripts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time

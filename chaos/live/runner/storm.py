@@ -4,8 +4,6 @@ Killed hosts restart immediately, and the kills continue until the last run has 
 delayed if it would leave no majority, so the output reports the actual interval between kills.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

@@ -5,8 +5,6 @@ suite keeps its results. With `resume`, only tests that have not passed are run,
 their earlier results.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import json

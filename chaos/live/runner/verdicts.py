@@ -4,8 +4,6 @@ The first that applies wins: `broken` for any violation; `invalid` if there was 
 or a fault was ineffective; `unknown` for any doubt; otherwise `held`. Only `held` is a pass.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace

@@ -13,8 +13,6 @@ These limitations were found in version 2.12.0:
 - `-seed` has no effect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final, Literal, cast

@@ -1,7 +1,5 @@
 """Locates the Toxiproxy server's executable."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -4,8 +4,6 @@ The executable is built in a temporary folder and renamed into quorate's cache, 
 incomplete. Nothing is written outside that cache and Go's own caches.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

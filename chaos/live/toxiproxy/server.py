@@ -5,8 +5,6 @@ recreates them in a new server, with the same ports and toxics. That closes all 
 is why each test has its own server. The kernel kills the server if this process dies.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

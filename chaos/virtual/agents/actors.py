@@ -1,7 +1,5 @@
 """The agents of the subject `agents`. Each message carries a plan of what its turn should do."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass

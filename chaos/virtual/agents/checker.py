@@ -1,7 +1,5 @@
 """Checks the history of the subject `agents`. Each function yields one message per violation."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ Clients use only the public API and record every outcome. If a client's process 
 calls have unknown outcomes.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -4,8 +4,6 @@ It refuses a token below the highest that it has seen for a name. Requests are d
 for seconds, and arrive even if their sender has been killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import Any

@@ -3,8 +3,6 @@
 An agent records each turn when it begins, with the sequence number that the sender assigned.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from itertools import count
 from typing import Any, Literal

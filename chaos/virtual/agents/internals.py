@@ -1,7 +1,5 @@
 """Gives the checkers access to a host's agent internals, so that only this module names them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -8,8 +8,6 @@ Invariants:
 - Every call ends by its deadline.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.chaos.virtual.agents.clients import Clients, agents_of

@@ -1,7 +1,5 @@
 """Draws the operation mix of the subject `agents` from the seed."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace

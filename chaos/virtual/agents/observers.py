@@ -7,8 +7,6 @@ Invariants:
 - An agent's list of strong writes grows by one entry at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any

@@ -4,8 +4,6 @@ Clients on all hosts first call every agent until it answers. From then on, ever
 and each agent must be on one host and have all its writes.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The subject `agents`: clients on all hosts start, call, move and stop a few agents."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from pathlib import Path

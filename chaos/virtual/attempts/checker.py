@@ -1,7 +1,5 @@
 """Checks the history of the workload `attempts` against the retry policy and against true time."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from itertools import pairwise

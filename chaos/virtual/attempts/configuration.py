@@ -1,7 +1,5 @@
 """Draws the cluster, the retry policy and the faults of a seed of the workload `attempts`."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

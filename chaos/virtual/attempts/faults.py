@@ -1,7 +1,5 @@
 """The faults of the workload `attempts`: leader changes, restarts, clock jumps and poison work."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """What a run of the workload `attempts` records. All times are the simulator's true time."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The program that submits and executes each kind of work, through the public API only."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any

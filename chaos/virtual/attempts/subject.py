@@ -1,7 +1,5 @@
 """The workload `attempts`: every kind of background work, with every kind of failure, in time."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

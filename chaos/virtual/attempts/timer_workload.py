@@ -1,7 +1,5 @@
 """The program that starts and observes TTLs, delays, retention, a rate limit and a schedule."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

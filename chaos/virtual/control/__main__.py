@@ -4,8 +4,6 @@
 --seed 4 --transcript     print the full transcript of one seed
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -6,8 +6,6 @@ validate quorate. The node is that of the live control. Only its transport and c
 
 # pyright: reportUnknownMemberType=false, reportUnknownArgumentType=false
 # pyright: reportUnknownVariableType=false, reportUnknownParameterType=false
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from contextlib import suppress

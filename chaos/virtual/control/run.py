@@ -4,8 +4,6 @@ The verdict is `broken` if a write is on no host, or is missing on a host that a
 Other problems, such as a duplicate or a stuck host, give `unknown`.
 """
 
-from __future__ import annotations
-
 import logging
 import random
 import tempfile

@@ -4,8 +4,6 @@ A call takes effect at some time between its start and end. A violation is repor
 for every such time.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Sequence
 from math import ceil

@@ -1,7 +1,5 @@
 """The subject `fences`: tasks write inside locks and campaigns, and some outlive their block."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from contextvars import Context

@@ -1,7 +1,5 @@
 """The subject `shards`: every host runs a singleton and shards, and sometimes leaves them."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter, defaultdict

@@ -3,8 +3,6 @@
 After the faults end, a call must succeed on every host.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import defaultdict

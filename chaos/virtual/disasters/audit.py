@@ -4,8 +4,6 @@ Each function yields one sentence per problem. Pending work counts as a problem 
 repeated until it finds nothing or the time for healing is over.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import AsyncIterator, Collection, Iterator
 

@@ -9,8 +9,6 @@ it. The three rules for that are the promises of docs/guide/backup.md and docs/r
 - A lost or rolled back disk may lose eventual writes that no remaining owner has on its disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from itertools import count

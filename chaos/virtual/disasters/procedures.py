@@ -4,8 +4,6 @@ A procedure is a generator. It yields what it is waiting for, and is resumed a m
 ordinary faults of the run go on meanwhile, so every step is retried until it succeeds.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
 

@@ -4,8 +4,6 @@ The other subjects assume that no acknowledged write is ever lost. This one know
 disaster may lose (ledger.py), so it has the cluster to itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import deque

@@ -1,7 +1,5 @@
 """A client that uses every feature, and records what was acknowledged in the ledger."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Sequence

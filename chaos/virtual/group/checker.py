@@ -4,8 +4,6 @@ The checks are independent. The witness check sorts operations by their reported
 faulty system could misreport. The black-box check uses only values and times.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ Every call has a deadline and is not retried. A client ends with its host's proc
 calls then have unknown outcomes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Coroutine

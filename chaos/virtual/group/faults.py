@@ -4,8 +4,6 @@ Forged messages are delivered as if they had passed the handshake. A non-member 
 claims, but never acts as leader, because the allow-list prevents that.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Sequence

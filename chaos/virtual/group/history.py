@@ -5,8 +5,6 @@ are unique. Effects are recorded from the first host that applies each entry, an
 must agree with it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any, Literal
 

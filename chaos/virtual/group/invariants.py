@@ -1,7 +1,5 @@
 """Checks the Raft invariants that must hold at every moment, without changing any host."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any

@@ -8,8 +8,6 @@ Invariants:
 - A caller whose error says `not_applied` does not hold the lock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Every value is written only once, so a log entry is matched to its operation by value.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from quorate.chaos.virtual.group.history import History

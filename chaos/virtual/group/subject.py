@@ -1,7 +1,5 @@
 """The subject `group`: linearizable keys, leases and locks under faults and member changes."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from functools import partial

@@ -11,8 +11,6 @@ with its family:
 - `agent`: a key of an agent. It behaves like a key of a dict, except after a failover.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The callers and agents of the subject `levels`, which mix consistency levels on the same keys."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from quorate.chaos.live.cluster.client import Client, here

@@ -1,7 +1,5 @@
 """Decides whether the healthy hosts were served while a fault lasted."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The application that runs on each host of a liveness seed, through the public API only."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Draws the healthy hosts' conditions and the permanent fault of a liveness seed."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Faults that last until the end of a run's fault phase. Each returns its description."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

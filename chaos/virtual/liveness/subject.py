@@ -1,7 +1,5 @@
 """The subject `liveness`: hosts with default settings, of which a minority stays faulty."""
 
-from __future__ import annotations
-
 import math
 import random
 from functools import partial

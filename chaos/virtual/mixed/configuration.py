@@ -1,7 +1,5 @@
 """Draws the configuration of a run from its seed: hosts, learners, features, stores and limits."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Wrappers around product methods that count rare situations. They change no behaviour."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -2,8 +2,6 @@
 counters of rare situations.
 """
 
-from __future__ import annotations
-
 import random
 
 from quorate.chaos.patches import Change

@@ -3,8 +3,6 @@
 The receivers have one priority and no shared methods, so turns start in the order of the mailbox.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,8 +1,6 @@
 """Records the faults after which a message may be passed."""
 # pyright: reportPrivateUsage=false
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.chaos.patches import Change

@@ -1,7 +1,5 @@
 """The subject `order`, which runs beside `agents` and `routine`, or alone."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import suppress

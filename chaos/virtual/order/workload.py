@@ -1,7 +1,5 @@
 """Programs, jobs and agents that send numbered messages of every kind."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import suppress

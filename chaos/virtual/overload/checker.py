@@ -1,7 +1,5 @@
 """Decides whether a cluster met the overload targets."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterator

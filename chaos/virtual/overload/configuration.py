@@ -1,7 +1,5 @@
 """Draws the work, the bottleneck and the burst of an overload seed."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, replace
 from itertools import product

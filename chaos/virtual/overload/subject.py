@@ -1,7 +1,5 @@
 """The subject `overload`: hosts with default settings, and more calls than they can handle."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

@@ -1,7 +1,5 @@
 """The calls that load the cluster in an overload seed, through the public API only."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

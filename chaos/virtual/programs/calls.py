@@ -1,7 +1,5 @@
 """The calls of generated programs that must take effect once, and the agent that receives them."""
 
-from __future__ import annotations
-
 from itertools import count
 from typing import Any
 from zlib import crc32

@@ -1,7 +1,5 @@
 """The oracle for generated programs. It reads the history of a run, and nothing of the engine."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter, defaultdict

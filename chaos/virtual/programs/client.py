@@ -2,8 +2,6 @@
 each ending. It uses the public API through any host that is up, and survives every fault.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable

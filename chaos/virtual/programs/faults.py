@@ -1,7 +1,5 @@
 """Forces replays: injects faults just before, during and just after the commits of runs."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable

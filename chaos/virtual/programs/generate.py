@@ -7,8 +7,6 @@ Invariants: a program is deterministic, given the results of its waits and their
 therefore appears only where its duration decides nothing.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Collection
 from dataclasses import replace

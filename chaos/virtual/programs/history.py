@@ -5,8 +5,6 @@ A `tick` is a position in `History.log`. It orders events that share a virtual t
 the number of `retry()` calls so far, and a `round` is the number of `continue_as_new` calls.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence

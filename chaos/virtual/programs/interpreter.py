@@ -1,7 +1,5 @@
 """Executes a generated program as the body of a durable method."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack, suppress

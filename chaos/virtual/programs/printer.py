@@ -1,7 +1,5 @@
 """Prints a generated program as Python-like text."""
 
-from __future__ import annotations
-
 from quorate.chaos.virtual.programs.syntax import (
     ALWAYS,
     Block,

@@ -4,8 +4,6 @@ Observations are recorded per task, because real I/O may reorder unrelated tasks
 order between tasks is visible to a program, some task observes that order explicitly.
 """
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from collections.abc import Generator, Iterator

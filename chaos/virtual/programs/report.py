@@ -1,7 +1,5 @@
 """Explains one generated run: its program, its timeline, its journal and its violations."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any

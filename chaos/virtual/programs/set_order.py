@@ -4,8 +4,6 @@
 must vary between executions, as it does in production, yet be the same each time a seed is run.
 """
 
-from __future__ import annotations
-
 import random
 from asyncio import taskgroups, tasks
 from collections.abc import Generator, Iterable, Iterator, MutableSet

@@ -6,8 +6,6 @@ Invariants: a seed always runs in the same batch, on the same cluster, with the 
 # The hooks reach into the engine.
 # pyright: reportPrivateUsage=false
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

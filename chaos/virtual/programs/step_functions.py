@@ -1,7 +1,5 @@
 """The step and undo functions of generated programs. Each call is recorded in the history."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

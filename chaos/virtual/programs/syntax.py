@@ -4,8 +4,6 @@ Each statement has a label that is unique in its program, and is executed at mos
 execution of the body.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Literal

@@ -1,7 +1,5 @@
 """Bursts that fit their timeouts, and of which no call may therefore fail."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

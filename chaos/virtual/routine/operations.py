@@ -4,8 +4,6 @@ A procedure is a generator that yields while it waits, because it acts on severa
 has its own event loop.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable, Generator
 from itertools import zip_longest

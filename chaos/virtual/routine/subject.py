@@ -1,7 +1,5 @@
 """The subject `routine`: hosts with default settings, a mixed load, and no fault."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

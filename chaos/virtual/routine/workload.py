@@ -1,7 +1,5 @@
 """The application of a routine seed, and the ledger that checks each piece of its work."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

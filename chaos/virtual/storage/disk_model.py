@@ -1,7 +1,5 @@
 """The simulator's model of a disk: commit latency, crash behaviour and injected faults."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ It uses no threads, only the scheduler and the given random generator, so a seed
 It models LMDB's atomic commits and, on request, disks with weaker guarantees.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable
 from functools import partial

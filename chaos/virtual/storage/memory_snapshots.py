@@ -4,8 +4,6 @@ A crash discards the `MemorySnapshotStore`. The `SnapshotDisk` survives it, with
 snapshots and the partial one.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass, field

@@ -4,8 +4,6 @@ It adds only checks that need the simulator's global view, such as which write h
 stamp.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Any, cast

@@ -5,8 +5,6 @@ those supersede, by overwriting them or by last-writer-wins. An update that was 
 as durable, or whose only disks were lost, has an unknown outcome.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 

@@ -4,8 +4,6 @@ Each client makes one call at a time, writes unique numbers, and carries its ses
 hosts. It switches hosts at random, and whenever its host stops serving.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 from itertools import count

@@ -1,7 +1,5 @@
 """Writes to one store and deletes it again and again, on any host and during any fault."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 

@@ -5,8 +5,6 @@ the owners' value, and a CRDT must keep all it had. Tombstones are collected fir
 that has collected some is the one that can mistake fetched data for deleted.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress

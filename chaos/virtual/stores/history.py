@@ -4,8 +4,6 @@ A call ends at most once, as `ok`, `no` (not applied, or a read that was not ser
 Written values are unique. A *dot* is the (actor, sequence number) that identifies an update.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any, Literal
 

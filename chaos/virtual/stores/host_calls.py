@@ -1,7 +1,5 @@
 """Executes clients' calls through a host's public store API, and records their outcomes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

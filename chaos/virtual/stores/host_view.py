@@ -4,8 +4,6 @@ Durability is read from the simulated disk, not from the replica's claims. The l
 after its process ends, to show what it knew.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -9,8 +9,6 @@ Invariants:
 Durability is read from the simulated disks, not from the replicas' claims.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any

@@ -3,8 +3,6 @@
 They change no behaviour, except to drop messages that exceed the run's small size limit.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.chaos.patches import Change

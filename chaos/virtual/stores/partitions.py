@@ -4,8 +4,6 @@ Both sides write and delete keys. The partition and the quiet time after it may 
 retention period of the stores. The writes of a key are seconds apart, so the last one must win.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from functools import partial

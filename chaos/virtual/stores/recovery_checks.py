@@ -3,8 +3,6 @@
 Each check returns a description of what is still missing, or "".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import lru_cache
 from itertools import combinations

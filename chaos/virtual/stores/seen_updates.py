@@ -1,7 +1,5 @@
 """Which updates the stored state of a key has seen."""
 
-from __future__ import annotations
-
 from quorate.chaos.virtual.stores.history import Edit, Vector
 from quorate.consistency.replica.states import KeyState, RegisterState
 

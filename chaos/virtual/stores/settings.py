@@ -4,8 +4,6 @@ Small limits and short intervals make rare situations common. Limits that are no
 patched for the duration of a run.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The subject `stores`: sessions read and write at every consistency level."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import count
 from typing import Any

@@ -4,8 +4,6 @@ This module decides which exceptions count as failures, and `circuit.py` counts 
 exceptions are never suppressed or replaced.
 """
 
-from __future__ import annotations
-
 import asyncio
 from traceback import format_exception_only
 from typing import Any, Final, Self

@@ -6,8 +6,6 @@ allowed. The caller that starts the next rest period is the probe, so a probe th
 nothing. While the group is unavailable, a process uses its own observations.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from contextlib import suppress

@@ -5,8 +5,6 @@ holds its deadline in cluster time, and ends at the earlier of the two. An old r
 deadline 0, which means none.
 """
 
-from __future__ import annotations
-
 from math import ceil, inf
 from typing import Final
 

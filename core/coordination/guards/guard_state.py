@@ -4,8 +4,6 @@ At most one task talks to the group for each guard, and only while there is work
 to no caller, so cancelling a caller never interrupts a write.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from contextvars import Context

@@ -3,8 +3,6 @@
 All handles with the same name share one `LocalQuota` or `Circuit`, which is created on first use.
 """
 
-from __future__ import annotations
-
 import asyncio
 from itertools import islice
 from typing import Final

@@ -7,8 +7,6 @@ it a period after its last use. Among the slices spent in any one period, the ne
 counted all the others. A row with `ttl_s` 0 is a position in the queue, and counts like a slice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from typing import Final

@@ -3,8 +3,6 @@
 Handles only validate their arguments. `local_quota.py` does the accounting.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Generator
 from typing import Any, Final, Self

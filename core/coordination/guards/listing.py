@@ -1,7 +1,5 @@
 """Lists the rate limits and circuit breakers, from a host's copy of their rows."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Any

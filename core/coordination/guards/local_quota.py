@@ -5,8 +5,6 @@ process's clock. `ledger.py` explains why that is safe. Callers within a process
 of arrival, and processes in the order of their rows.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from contextlib import suppress

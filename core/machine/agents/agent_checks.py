@@ -1,7 +1,5 @@
 """Stateless validation of agent commands. `checks.py` adds these checks to its table."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import Any, Final

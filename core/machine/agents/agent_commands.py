@@ -1,7 +1,5 @@
 """Builds agent commands, as tuples `(op, *arguments)`. This package applies them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Literal
 

@@ -1,7 +1,5 @@
 """Read-only queries about agents, answered from the state at the applied index."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from quorate.core.machine.agents.agent_rows import (

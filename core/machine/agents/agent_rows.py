@@ -7,8 +7,6 @@ have ended, or under lease 0 if it is unplaced. Those rows are counted too, so n
 all agents.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final
 

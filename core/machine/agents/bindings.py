@@ -10,8 +10,6 @@ Invariants:
   than the binding, so a later lease with the same ID does not protect it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -8,8 +8,6 @@ Invariants:
   firing is rejected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The owners, links and monitors of agents, and how a stop cascades through them."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any, Final

@@ -6,8 +6,6 @@ none. The rows follow from the jobs' records, and are therefore not part of the 
 Invariant: what is cached or not yet saved here never changes an answer.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from typing import Final
 

@@ -3,8 +3,6 @@
 `now_ms` is the cluster time at which the command is proposed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple, cast
 

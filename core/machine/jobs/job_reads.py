@@ -1,7 +1,5 @@
 """Read-only queries of jobs and queues: `machine.jobs`. They include jobs that have yet to move."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Any, Final

@@ -8,8 +8,6 @@ Every transition is a pure function. The state machine applies them, so changing
 `COMMAND_VERSION`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from struct import Struct
 from typing import Any, Final, Literal, NamedTuple

@@ -10,8 +10,6 @@ received it, and otherwise releases the jobs. If a transaction finishes the only
 the take stands again.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from itertools import repeat

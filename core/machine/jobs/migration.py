@@ -4,8 +4,6 @@ The first job command freezes those rows. From then on a command moves each job 
 sweeps move the rest: running jobs first, then ready jobs in their order.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from typing import Any, Final

@@ -11,8 +11,6 @@ Invariant: after `settle`, a group is in a ring if and only if it has a ready jo
 is below the limit and has no delayed holder. No take therefore passes over a job or a key.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from hashlib import blake2b

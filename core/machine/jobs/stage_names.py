@@ -7,8 +7,6 @@ of a change, because processes may fill in each other's stages with stubs of any
 The state machine applies these rules, so changing one requires a new `COMMAND_VERSION`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Iterable, Sequence
 from typing import Any, Final

@@ -4,8 +4,6 @@ Memory holds the running jobs and a bounded cache of queues. Like the indexes, t
 follows from the commands and is written just before a flush.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from itertools import repeat

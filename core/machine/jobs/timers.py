@@ -1,7 +1,5 @@
 """Applies the leader's commands for queues: due work, the migration and the expiry of takes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from typing import Any

@@ -5,8 +5,6 @@ rebuilds it from an annotation. Wherever both the value and the annotation are k
 read back before it is sent, and refused if it would change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Compiles an annotation into the function that reads its values (`deserialize.py`)."""
 
-from __future__ import annotations
-
 import dataclasses
 import typing
 from collections import Counter, abc

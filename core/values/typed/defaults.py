@@ -1,7 +1,5 @@
 """Copies the argument `default=`, so that no two calls or attempts share a mutable value."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import MutableMapping, MutableSequence, MutableSet
 from copy import deepcopy

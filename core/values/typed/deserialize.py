@@ -1,7 +1,5 @@
 """The functions that rebuild each kind of declared value from its plain form."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress

@@ -5,8 +5,6 @@ form, and `core/values/codec.py` writes them as marks that other decoders ignore
 see ordinary dicts and strings, never the classes below.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress

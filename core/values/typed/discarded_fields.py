@@ -4,8 +4,6 @@ The finished result is compared with its plain value. That covers the parts that
 has built, and only the chosen member of a union.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 from collections import deque

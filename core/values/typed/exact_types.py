@@ -8,8 +8,6 @@ With `levels_left`, the nesting that remains, a check also proves that the codec
 plain form and that the value has no details (`details.py`). That saves two walks over the value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import fields

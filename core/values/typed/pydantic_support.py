@@ -1,7 +1,5 @@
 """Calls into Pydantic, which is imported only when a program uses its types. It needs 2.14."""
 
-from __future__ import annotations
-
 import dataclasses
 import inspect
 import sys

@@ -1,7 +1,5 @@
 """The results of a program's functions: methods of agents, steps, and what a cache computes."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import (

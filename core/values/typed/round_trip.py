@@ -5,8 +5,6 @@
 values, which may be secrets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import fields, is_dataclass
 from datetime import date, datetime

@@ -4,8 +4,6 @@ The plain form has no type tags, so that every release and every language can re
 value is therefore accepted only in a form from which Pydantic rebuilds an equal value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import fields, is_dataclass

@@ -1,8 +1,6 @@
 """Evaluates annotations one at a time, so that a name which does not exist at run time (imported
 under `TYPE_CHECKING`, or local to a function) affects only the place where it is written."""
 
-from __future__ import annotations
-
 import builtins
 import collections.abc
 import datetime

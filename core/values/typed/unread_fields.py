@@ -5,8 +5,6 @@ object that the function has rebuilt, as with `dataclasses.replace`, takes over 
 one whose place it has. In a list, a place proves nothing, so an item needs evidence of its origin.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Iterator
 from contextlib import suppress

@@ -4,8 +4,6 @@ The name follows as further digits of the seconds, far below a nanosecond. Any p
 thus reads the right time and offset, and ignores the zone.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import datetime, time, timezone, tzinfo
 from functools import lru_cache

@@ -6,8 +6,6 @@ and only the task that completed the header sends the callback. A result finishe
 the transaction that stores it, and only if the task has nothing left to do.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

@@ -4,8 +4,6 @@ The client is one of `quorate.sync`. The adapter runs coroutines on that client'
 and acknowledges many jobs without a thread for each.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import hashlib

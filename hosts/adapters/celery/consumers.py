@@ -4,8 +4,6 @@ Invariant: a job is completed only by an acknowledgement or a final rejection. U
 `Queue.work` renews its lease, and a consumer that closes hands it back.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import selectors

@@ -1,8 +1,6 @@
 # pyright: basic
 """The table of Celery's broker and backend options. Each works, is not needed, or is refused."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Mapping
 from typing import Any, Final

@@ -1,8 +1,6 @@
 # pyright: basic
 """Every use of a private name of Celery or kombu."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -1,8 +1,6 @@
 # pyright: basic
 """Registers `quorate://` with kombu and Celery, and handles the signals of a worker."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -5,8 +5,6 @@ A queue is a quorate queue, and its bindings are keys. A temporary queue, such a
 control and events, watches a topic for its exchange, so it leaves nothing to clean up.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

@@ -9,8 +9,6 @@ Invariants:
   written and has a lower ID. A chunk that no checkpoint refers to is thus never used again.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 With a blocking client the coroutines of this package never suspend, so they need no event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from asyncio.events import _get_running_loop

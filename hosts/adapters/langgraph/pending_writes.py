@@ -5,8 +5,6 @@ LangGraph saves the writes in the background, and starts the step's checkpoint a
 Invariant: writes count as stored only after a transaction that contains them has committed.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Final
 

@@ -7,8 +7,6 @@ Invariants:
   empty state, so a reader must tell a deleted one from one that never existed.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterable
 from itertools import groupby

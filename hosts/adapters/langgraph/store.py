@@ -1,7 +1,5 @@
 """The LangGraph store, for memories that threads share."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress

@@ -7,8 +7,6 @@ Invariants: a turn commits only while no other host can be running the agent. Wh
 ends, the messages that have not started are returned unchanged.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Collection

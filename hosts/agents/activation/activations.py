@@ -5,8 +5,6 @@ change of that binding ends the activation. Messages that it has not started go 
 senders unchanged. Higher layers take part through callbacks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import deque

@@ -3,8 +3,6 @@
 Measuring adds a small cost to every step, so it is enabled only for agents that may use much time.
 """
 
-from __future__ import annotations
-
 import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from dataclasses import dataclass

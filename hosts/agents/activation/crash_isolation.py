@@ -4,8 +4,6 @@ If the host crashes again, only the piece that was running is to blame. The wait
 the running piece may take hours, or may itself be waiting for the next one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 from collections.abc import Collection

@@ -9,8 +9,6 @@ committed, or if the host still holds the lease, so a frozen host cannot erase i
 A host that loses its lease without freezing reports that, which cancels all its starts.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Collection, Coroutine, Iterable
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """Decides whether a failed turn counts as an attempt, and tells the sender of its message."""
 
-from __future__ import annotations
-
 from typing import Final, Protocol, cast
 
 from quorate.core.errors import (

@@ -4,8 +4,6 @@ Sharing a commit changes what a program can observe, so an agent that has not as
 only for these calls, and for those ahead of them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from dataclasses import dataclass, field

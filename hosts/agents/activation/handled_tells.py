@@ -1,7 +1,5 @@
 """`HandledTells`: keeps guaranteed tells in order when several are in a mailbox at once."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import Any, Final
 

@@ -5,8 +5,6 @@ caller that gives up. A background ask keeps its place instead: its deadline is 
 as the agent makes progress, up to `Message.until`.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from dataclasses import dataclass

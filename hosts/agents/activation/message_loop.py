@@ -4,8 +4,6 @@ Invariant: a message leaves the mailbox only while the host may act for the agen
 paused it, and no shared commit is in flight.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from functools import partial

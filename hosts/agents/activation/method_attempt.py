@@ -4,8 +4,6 @@ A method that was interrupted repeats none of its calls. One that raised has not
 have taken its calls back, so they are new the next time. A receipt counts those failures.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Awaitable, Mapping
 from typing import TYPE_CHECKING, Any

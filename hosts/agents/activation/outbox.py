@@ -5,8 +5,6 @@ that was in doubt when it was sent. Later items wait behind it, so the order of 
 While nothing waits, senders pass the outbox by.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

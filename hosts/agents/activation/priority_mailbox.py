@@ -5,8 +5,6 @@ one. Messages of one priority keep their order. Iteration gives all messages in 
 forwarding.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping

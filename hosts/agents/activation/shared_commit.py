@@ -1,7 +1,5 @@
 """Shared commits: one commit for several waiting turns of an agent."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from contextvars import Context

@@ -5,8 +5,6 @@ bulkhead). A thread cannot be interrupted. An agent that stays on this host wait
 finish, and an agent that has left does not.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import threading

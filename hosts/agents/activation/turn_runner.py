@@ -7,8 +7,6 @@ Invariants:
 - Shared turns start in mailbox order, may overlap with later turns, and change nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, cast

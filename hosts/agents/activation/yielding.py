@@ -10,8 +10,6 @@ shorter turns than the others gets more, so it hardly waits. A measured turn als
 the gate after each `await`, because it may do its computing there.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field

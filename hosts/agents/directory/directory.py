@@ -5,8 +5,6 @@ be replaced. The entry that changes a record also updates the cache and wakes th
 name.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 The index is built on demand and reads each event once. Its rows expire together with the events.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final

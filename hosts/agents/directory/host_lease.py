@@ -15,8 +15,6 @@ lease up. It joins again once it has recovered.
        +--- lost <+------------+
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ Each is a plain key, `override/<host>/<setting>`. A host reads its
 keys before it publishes its row, so it never announces a setting that has been overridden.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 

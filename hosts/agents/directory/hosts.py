@@ -3,8 +3,6 @@
 Each host publishes a row that is attached to its lease, and that disappears when the lease ends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@ A target is checked against the calls that ended on this host in the last minute
 immediately, and then at most once a minute if more calls were late.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections import deque

@@ -4,8 +4,6 @@ It visits a limited number of objects, and extrapolates from an even sample of e
 Classes, functions and modules are shared, so they do not count.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Collection, Iterable

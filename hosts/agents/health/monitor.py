@@ -5,8 +5,6 @@ loop, and an idle agent costs almost nothing. Event loop time is metered only fo
 are long while other work waits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ in the Raft group until a call, due work or an operator restarts it (see `model/
 and keeps its name, owners and state.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Restarts a failed agent that nobody calls, once its pause is over and work is due for it."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING

@@ -13,8 +13,6 @@ counts, since it may be why the sample was late.
     corrupted_state   the state is unreadable, or `check_state` fails    restore
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, Literal, NamedTuple
 

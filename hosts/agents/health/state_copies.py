@@ -1,7 +1,5 @@
 """Copies of agents' states, for their repair after corruption."""
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from collections import deque

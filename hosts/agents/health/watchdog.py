@@ -5,8 +5,6 @@ thread. It changes nothing and never waits for the loop. If the thread itself wo
 process used little CPU meanwhile, the whole process was starved, and no agent is blamed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

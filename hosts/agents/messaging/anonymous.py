@@ -4,8 +4,6 @@ An unnamed agent is not in the directory and has no stored state. It ends with t
 created it. Like a named agent, it has turns, a mailbox, and proxies that work from any host.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any, cast
 

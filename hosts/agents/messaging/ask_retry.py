@@ -5,8 +5,6 @@ call with one outcome, by its deadline. The first attempt is sent immediately, i
 messages.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

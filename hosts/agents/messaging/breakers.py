@@ -4,8 +4,6 @@ A breaker belongs to one method of one agent, because one method may answer whil
 stays open only while calls keep timing out, so old failures never refuse a call.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -5,8 +5,6 @@ sent to the caller when the ask is accepted. A stoppable ask is stopped when its
 when the caller's host disconnects.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.errors import OutcomeUnknown, UsageError

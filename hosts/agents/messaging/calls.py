@@ -5,8 +5,6 @@ have been handled. A message that certainly did not arrive is resent automatical
 `routing.py`). A message that may have arrived is never resent.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from copy import copy

@@ -4,8 +4,6 @@ The caller requests the stop once, and the agent's host reports the outcome. Wit
 `STOPPED_S`, the outcome is unknown.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final

@@ -1,7 +1,5 @@
 """Applies the admission rule to the calls and replies that wait for a slow link to another host."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

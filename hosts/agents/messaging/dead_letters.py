@@ -4,8 +4,6 @@ This module has the list that a host keeps in memory. `reminders/stored_dead_let
 group's list.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict, deque
 from collections.abc import Awaitable, Callable, Iterable
 from hashlib import blake2b

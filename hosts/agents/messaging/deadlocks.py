@@ -20,8 +20,6 @@ is therefore probed within milliseconds for a while, instead of a few times a se
 Hosts of 0.4.0 require the constant `asker`, and the list around the name in `askers`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Final, NamedTuple

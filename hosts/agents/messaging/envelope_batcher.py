@@ -10,8 +10,6 @@ Large batches for distant hosts are compressed. An envelope that exceeds a batch
 lane, so that it does not delay Raft heartbeats and appends.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable, Iterable
 from contextlib import suppress

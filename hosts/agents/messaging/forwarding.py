@@ -5,8 +5,6 @@ follows that route even if the agent has since moved again or returned, because 
 be in flight on it. The flush ends where the route does not lead to a later epoch.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 

@@ -6,8 +6,6 @@ turn's commit. The Raft group keeps it until the receiving turn commits (see
 resent until the agent acknowledges them (see `tell_queues.py`). They are lost if this host dies.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection
 from contextlib import suppress

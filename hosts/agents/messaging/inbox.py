@@ -8,8 +8,6 @@ An activation knows only the order of its own messages. A message that has misse
 is therefore returned, because only its sender knows whether later ones have overtaken it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, cast
 

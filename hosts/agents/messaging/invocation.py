@@ -1,7 +1,5 @@
 """`Invocation`: the unsent call that `proxy.method(...)` returns."""
 
-from __future__ import annotations
-
 import asyncio
 import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator

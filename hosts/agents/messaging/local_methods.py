@@ -1,7 +1,5 @@
 """`LocalMethods`: what a caller's host knows about the methods of an agent, without asking it."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from quorate.core.values.value_checks import are_simple

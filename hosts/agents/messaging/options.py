@@ -4,8 +4,6 @@
 those in `KEPT_HERE` are sent with the message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final

@@ -4,8 +4,6 @@ It ends by itself at its deadline. If the caller stops waiting before the turn s
 is withdrawn.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any, Protocol, cast

@@ -1,7 +1,5 @@
 """The agent components on which messaging, migration and the API are built."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from quorate.core.group.agent_commands import Bindings

@@ -1,7 +1,5 @@
 """Proxies, which turn method calls into messages to an agent."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Generator
 from functools import cached_property

@@ -4,8 +4,6 @@ This information stays on the caller's host. It is carried in a call's options, 
 they are sent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 

@@ -5,8 +5,6 @@ agent's current host. Each earlier message has then arrived or been returned. If
 messages may still be in flight.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -8,8 +8,6 @@ returns after an unanswered flush or a broken connection is not resent, because 
 overtaken it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What messaging needs from `runs/`, which is built on it and cannot be imported here."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Protocol
 

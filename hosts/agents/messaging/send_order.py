@@ -5,8 +5,6 @@ such a quiet route may be redirected immediately. Otherwise new messages are hel
 along the old route has reached the agent.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from dataclasses import dataclass

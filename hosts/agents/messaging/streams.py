@@ -5,8 +5,6 @@ any caller with that ID can resume it, even after a move, until `KEPT_S` after i
 generated the ID, the stream outlives a lost connection, but not a reader that gives up.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

@@ -6,8 +6,6 @@ the agent any other message, the rest of the queue is sent ahead of it. Each of 
 the one before it, and the agent's host refuses it unless that one has been handled.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine

@@ -7,8 +7,6 @@ Invariants: while a live host has its code, a message is not overtaken by its se
 An agent does not move to a host that lacks what it has recently moved for, so it cannot bounce.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final

@@ -8,8 +8,6 @@ The agents in memory go first. A host that is about to give up its lease leaves 
 leader if they are many. It activates none of those again, and moves one when it is needed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Container, Coroutine, Iterable, Iterator

@@ -5,8 +5,6 @@ rolled back in time for the move, and its caller gets an error. Where possible, 
 handled while the move waits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from functools import partial

@@ -1,7 +1,5 @@
 """What a move needs from `hosts/runs`, which is on a higher floor."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container
 from contextlib import AbstractContextManager
 from typing import Protocol

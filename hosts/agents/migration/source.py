@@ -15,8 +15,6 @@ anything else.
     forward the mailbox, in order     ------------------------>  queues the messages
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass

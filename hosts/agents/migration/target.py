@@ -4,8 +4,6 @@ The target runs nothing until it applies that binding. It discards the checkpoin
 abandons the move.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from dataclasses import dataclass

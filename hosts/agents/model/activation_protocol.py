@@ -3,8 +3,6 @@
 Modules below `activation/` use only this protocol, so tests can substitute it.
 """
 
-from __future__ import annotations
-
 from typing import Any, Protocol
 
 

@@ -1,7 +1,5 @@
 """A checksum of a step's arguments, by which a replay notices that they have changed."""
 
-from __future__ import annotations
-
 from datetime import date, datetime
 from decimal import Decimal
 from itertools import islice

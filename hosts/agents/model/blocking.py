@@ -5,8 +5,6 @@ such as `self.state`, raise an error in the thread. Nothing would await them the
 would be lost silently.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import inspect

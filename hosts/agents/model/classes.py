@@ -5,8 +5,6 @@ methods are then kept in a table. Modules are imported only for the program and 
 and never for external callers unless `register_any` allows it.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ The components take the clock, the random generator, the connections and the Raf
 this object.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ unless its host has reported that it neither died nor froze. That report can com
 network partition, and then cancels the crash.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple

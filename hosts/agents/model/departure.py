@@ -4,8 +4,6 @@ All parts of the host read it. `hosts/node/shutdown.py` takes a stop through the
 only finishes the work, and is the only departure that can be abandoned.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from enum import IntEnum

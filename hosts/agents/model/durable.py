@@ -4,8 +4,6 @@ Calling such a method starts a run, and the caller receives the run's ID. A call
 result waits for the run to end.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar

@@ -4,8 +4,6 @@ A key consists of the receiver, the sender and a sequence number, so a key range
 sender's queue in order. The parts are separated by `*`, which agent names cannot contain.
 """
 
-from __future__ import annotations
-
 import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 

@@ -14,8 +14,6 @@ values are embedded as bytes, so they are encoded and decoded only once.
     PIECE      [kind, id, number, body]              READ      [kind, id, number]
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, NamedTuple, cast

@@ -7,8 +7,6 @@ The restarted agent is *on trial* until an activation succeeds, which deletes th
 its callers soon get `StartFailed`, and a single failure starts the next pause.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.calls.retry import backoff_s

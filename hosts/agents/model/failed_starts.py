@@ -5,8 +5,6 @@ stops an agent has a fixed format whose only free field is the reason, so `reaso
 `StartFailure` there as a suffix, and `error_of` decodes it.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, Literal, NamedTuple
 

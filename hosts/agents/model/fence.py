@@ -1,7 +1,5 @@
 """`self.fence`: fencing tokens for an agent's side effects outside the cluster."""
 
-from __future__ import annotations
-
 from quorate.core.errors import Fenced
 from quorate.hosts.agents.model.activation_protocol import ActivationProtocol
 

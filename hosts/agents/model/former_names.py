@@ -1,8 +1,6 @@
 """Former names of agent classes and of their methods, which keep stored work and older callers
 working after a rename."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, Final, cast

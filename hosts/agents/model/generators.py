@@ -4,8 +4,6 @@ The next item is requested only when the stream has room for it. The generator i
 within its turn.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import aclosing
 from functools import wraps

@@ -4,8 +4,6 @@ The host uses an agent only through these names. `api/agent.py` adds the service
 call.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from typing import Any, ClassVar, Literal, Never

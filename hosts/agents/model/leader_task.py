@@ -4,8 +4,6 @@ One round runs at a time. Failed work is retried at the next tick, so no error e
 persistent error is logged once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Coroutine
 from typing import Any
 

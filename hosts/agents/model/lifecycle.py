@@ -10,8 +10,6 @@ Every status change goes through `next_status`. A transition that is not in `TAB
      failed         +----> gone <---+---- stopping <---- any
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

@@ -4,8 +4,6 @@ Each piece of work runs with the trace and the request ID of its cause, and leav
 Log records get extra fields with the prefix `quorate_`, and keep all their own.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Generator
 from contextlib import contextmanager, suppress

@@ -4,8 +4,6 @@ Invariants: a message ends exactly once: with a value, with an error, or as a de
 reports the outcome to a local future or to the host that sent it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from sys import getsizeof

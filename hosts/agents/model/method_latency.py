@@ -4,8 +4,6 @@ Each call is counted once, when it ends, in constant memory. Its exact duration,
 bucket, decides whether it was late.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Builds named tuples from the lists of fields that hosts store and exchange."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Validates agent names, and defines the generated names of unnamed agents."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.core.errors import LimitExceeded, UsageError

@@ -7,8 +7,6 @@ Both name their *owner*, the job, message or run, and are kept until it is done:
 `agents/state/deduplication.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping

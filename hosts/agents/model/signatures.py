@@ -5,8 +5,6 @@ name, and so does a caller that knows the class. A method with only plain annota
 `Signature`, so its calls cost nothing extra.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """The start options and metadata of an agent, as the Raft group stores them."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, dataclass, field, fields
 from typing import Any, Final
 

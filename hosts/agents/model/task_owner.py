@@ -1,7 +1,5 @@
 """The base class of the parts of a host that run background tasks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Coroutine
 from typing import TYPE_CHECKING, Any

@@ -4,8 +4,6 @@ Names are validated once, at the API. Only patterns may contain `*`, so `*` can 
 in a storage key.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from contextlib import suppress

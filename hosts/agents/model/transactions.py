@@ -1,7 +1,5 @@
 """Builds conditional transactions, and proposes commands to the Raft group."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 

@@ -5,8 +5,6 @@ buffered until the commit. `current_turn` identifies the turn of the running cod
 a turn belong to it until it is closed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar

@@ -1,7 +1,5 @@
 """Converts the results of writes, publishes and listings to storable values and back."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, Final
 

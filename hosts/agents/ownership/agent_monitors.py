@@ -4,8 +4,6 @@ The Raft group keeps each notice until the watcher commits the turn that handles
 therefore takes effect once, even if the watcher changes hosts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 

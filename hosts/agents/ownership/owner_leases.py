@@ -5,8 +5,6 @@ also ends its agents. The lease is revoked as soon as the owner ends, and expire
 dies. An owner that has ended cannot own new agents.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 A link uses only `list` and `watch` of `agents`, which is the `Agents` of a host or of a client.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.consistency.store.session import Session, scope_of

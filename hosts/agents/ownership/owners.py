@@ -4,8 +4,6 @@ An owner is an agent (a name, a proxy or the instance), a lease, a session or a 
 is known to have ended is rejected before anything changes. The Raft log decides any later race.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from typing import Any, Final, cast

@@ -4,8 +4,6 @@ The Raft group stores these relationships and decides the consequences of a deat
 leases for sessions and tasks, delivers `on_down` notices, and notifies waiting programs.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final

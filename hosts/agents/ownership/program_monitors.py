@@ -5,8 +5,6 @@ monitor was created. If the Raft group confirms that there was none, it reports 
 between creating and awaiting the monitor is not missed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import weakref
 from collections.abc import AsyncIterator, Generator, Iterable

@@ -1,7 +1,5 @@
 """Makes stop reasons readable by replacing lease IDs with descriptions of their owners."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

@@ -5,8 +5,6 @@ no strong writes. When the partition heals, only the group's binding counts, and
 what the minority side did. A paused agent gives its callers a definite error instead of silence.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ split_brain      continues with eventual and CRDT state, marked as degraded; mak
                  writes; both sides are merged after the partition, and a report records it
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 

@@ -8,8 +8,6 @@ With many agents, most may be dormant, and their numbers then say nothing about 
 balancer therefore first evens out the agents that are in use, which it asks their hosts for.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping

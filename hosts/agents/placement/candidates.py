@@ -5,8 +5,6 @@ state, and passes them to `find`. Views are rebuilt after a change, but at most 
 for load changes. A choice is counted immediately, before the group applies it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Any, Final

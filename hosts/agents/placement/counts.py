@@ -4,8 +4,6 @@ Counts are kept by lease, because a host that returns under a new lease starts e
 counted immediately, so a burst of starts is spread over the hosts.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 

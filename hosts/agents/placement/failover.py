@@ -12,8 +12,6 @@ from `BACKOFF_MIN_S` to `BACKOFF_MAX_S`. A new agent that is still unplaced at i
 stopped with the reason "no capacity".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import (

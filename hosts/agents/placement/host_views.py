@@ -3,8 +3,6 @@
 An unknown load counts as fairly busy, never as idle, so a silent host gets few agents.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from hashlib import blake2b

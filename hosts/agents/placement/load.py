@@ -7,8 +7,6 @@ is stale after `STALE_S`. Missing reports only make placement less even.
      "cores"}
 """
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Callable, Iterator

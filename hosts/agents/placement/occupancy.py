@@ -5,8 +5,6 @@ until the agent's record changes or `PENDING_S` passes. Agent totals come from t
 Demands with resources or a spread group are read once, and then updated with each change.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple

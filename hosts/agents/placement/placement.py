@@ -4,8 +4,6 @@ Every host places the agents that are started through it, and reports its load. 
 places agents in a failover and rebalances them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 

@@ -13,8 +13,6 @@ outrank evenness. Idle agents move first, and among them those that rank the tar
 later rebalancing leaves them there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 

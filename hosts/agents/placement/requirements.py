@@ -5,8 +5,6 @@ that no host satisfies is dropped. `start` validates both, and suggests correcti
 as plain values in the agent's spec, and fields from newer releases are ignored.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple, cast

@@ -15,8 +15,6 @@ The agent's ranking then picks the first host that is below its share:
   one. The shares add up to more than the total, so some host always has room.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 from functools import partial

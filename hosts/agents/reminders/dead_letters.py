@@ -4,8 +4,6 @@ The dead letter is a stored message (`model/durable_message.py`) whose method is
 that settles the reminder or the notice writes it, so the work is never both pending and dead.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
 from typing import TYPE_CHECKING
 

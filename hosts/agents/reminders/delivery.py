@@ -5,8 +5,6 @@ binding, so the work takes effect once. A failed attempt changes nothing, and
 `core/calls/retry_policy.py` decides what follows it. Nothing starts while the host may not act.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Coroutine, Iterable, Mapping

@@ -5,8 +5,6 @@ attempt is running. Work that changed in the Raft group is a new delivery, which
 delivery's attempt does not affect.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ A periodic reminder keeps its schedule: its next due time is a whole number of p
 missed firings are not made up.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final, NamedTuple
 

@@ -7,8 +7,6 @@ A message whose method fails too often, or whose agent does not exist, is marked
 place. Every message is therefore handled or dead-lettered, and a dead letter can be retried.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence

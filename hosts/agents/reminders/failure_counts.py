@@ -3,8 +3,6 @@
 A row is written only after a failure, in the background. Its TTL removes it if the work disappears.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.core.group.group import Group

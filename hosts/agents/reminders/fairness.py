@@ -5,8 +5,6 @@ bound how many agents are activated at once. The slot is released when that deli
 earlier when the agent turns out to be busy with its own code.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable
 from itertools import takewhile

@@ -1,7 +1,5 @@
 """The view of the host that deliveries need, and the check that a turn may make changes."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

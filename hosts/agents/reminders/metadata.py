@@ -5,8 +5,6 @@ that sets its reminder. It is valid only while a reminder with the same incarnat
 exists. The leader deletes other rows.
 """
 
-from __future__ import annotations
-
 import asyncio
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast

@@ -5,8 +5,6 @@ atomically with that turn's writes. The agent's host fires reminders by cluster 
 `on_reminder` carries the mark that completes the firing for that due time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar

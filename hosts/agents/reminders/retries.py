@@ -1,7 +1,5 @@
 """The default retry policy of deliveries, and the form in which a policy is stored."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.core.calls.retry import Retry, backoff_s

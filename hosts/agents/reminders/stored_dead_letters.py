@@ -3,8 +3,6 @@
 Such a letter is the row of its message, marked in place, and a row in the index `DEAD`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterator, Sequence

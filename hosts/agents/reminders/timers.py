@@ -4,8 +4,6 @@ Invariants: each firing is a turn that waits in the mailbox, so it is fenced and
 other turn. A timer has at most one turn pending. Firings that fall due meanwhile are skipped.
 """
 
-from __future__ import annotations
-
 import inspect
 import math
 from collections.abc import Awaitable, Callable

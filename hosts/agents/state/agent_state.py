@@ -1,7 +1,5 @@
 """`self.state`: the private key-value store of an agent."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cached_property, partial
 from typing import Any, Final, Unpack, overload

@@ -5,8 +5,6 @@ update can fail or wait, so they form one batch in the log and for every other o
 marker comes last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

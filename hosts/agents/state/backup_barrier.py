@@ -5,8 +5,6 @@ written both their parts. It expires by itself, in case its requester dies. Turn
 writes continue, because each is a single step.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final

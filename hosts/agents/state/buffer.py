@@ -4,8 +4,6 @@ The last write of a key wins, and a strong write replaces the turn's earlier loc
 key. A turn reads its own writes.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress

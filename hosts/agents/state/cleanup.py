@@ -5,8 +5,6 @@ never reused. Deletion is idempotent, so it can be repeated, interrupted, or run
 Failures are retried, and the periodic sweep finds any scope that was missed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ All agents share one cache, with a key prefix for each. `consistency/cache/cache
 guarantees.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

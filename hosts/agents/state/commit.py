@@ -15,8 +15,6 @@ includes the local part (`~redo`), which is applied before the next turn on whic
 turn. After the first write, no error has the outcome `not_applied`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 from functools import partial

@@ -8,8 +8,6 @@ The caller releases a generated ID once it has the result, unless an attempt had
 and so may still arrive. The release follows the path of the call, and deletes the result.
 """
 
-from __future__ import annotations
-
 import heapq
 import sys
 from collections.abc import Callable, Collection

@@ -7,8 +7,6 @@ does not keep the delete and lose the rest of the turn. The strong delete applie
 version, and gets the lowest possible stamp, so it never hides a later write of any level.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from contextlib import suppress

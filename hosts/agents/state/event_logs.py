@@ -6,8 +6,6 @@ events go to a strand that only this activation writes. `consistency/events` rea
 logs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from inspect import unwrap

@@ -4,8 +4,6 @@ A report shows only what this host knows. Updates that a permanently lost host t
 be detected.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

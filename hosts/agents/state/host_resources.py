@@ -1,7 +1,5 @@
 """The resources that all agent states on one host share: their store and their cache."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 

@@ -1,8 +1,6 @@
 """Gives quorate's own code the parts of an agent's state that are not public."""
 
 # pyright: reportPrivateUsage=false
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from quorate.consistency.events.event import STRONG

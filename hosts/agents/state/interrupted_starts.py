@@ -1,7 +1,5 @@
 """Reads from a supervisor's state whether a child has lost its host during an earlier start."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.core.machine.machine import Machine

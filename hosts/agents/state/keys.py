@@ -5,8 +5,6 @@ incarnation number, or the agent's name if the class sets `keep_state`. Keys tha
 contain a NUL are internal.
 """
 
-from __future__ import annotations
-
 import string
 from typing import Final
 

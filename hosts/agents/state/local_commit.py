@@ -4,8 +4,6 @@ It has the same effect as `commit.py`, in one pass over the writes. In any unusu
 nothing, and the caller takes the general path.
 """
 
-from __future__ import annotations
-
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import REGISTER, RegisterState
 from quorate.hosts.agents.state import deleted_values

@@ -4,8 +4,6 @@ Each epoch has its own marker. The highest (epoch, number) wins, never the lates
 clock cannot make an old turn look like the last.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from quorate.consistency.replica.states import RegisterEntry

@@ -7,8 +7,6 @@ updates in `~redo`, in the strong commit, until another owner has them. While no
 reached, a full record is closed and the entries continue in `~redo.1`, `~redo.2` and so on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@ It works like a store's local layer, but belongs to one activation, and is rolle
 turn. It survives only a move that transfers checkpoints.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Validates the options of reads and writes of an agent's state."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple, TypedDict, cast
 

@@ -5,8 +5,6 @@ replica applies and sends to the other owners. The local part ends with a *turn 
 has both parts, the strong one carries a *redo record*, from which the local one can be repeated.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol

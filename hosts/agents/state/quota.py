@@ -5,8 +5,6 @@ shrinks it is always accepted. An exact count reads every key, so it is done onl
 exceeds the limit, and not again until the state has changed some more.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Reads and lists an agent's state."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """`TurnReceipt`, which the writes of an agent return."""
 
-from __future__ import annotations
-
 from quorate.consistency.store.receipts import TokenIssuer
 from quorate.consistency.store.tokens import Past
 from quorate.core.calls.public_api import PublicApi

@@ -7,8 +7,6 @@ is skipped and reported. Updates that a returning host brings later are merged, 
 reported.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Collection, Iterable

@@ -5,8 +5,6 @@ each key with an update that the requester's version vector does not cover. Requ
 are batched, because a failover asks about thousands of agents.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field

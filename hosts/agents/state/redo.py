@@ -3,8 +3,6 @@
 Invariant: an entry leaves the records only when enough owners of the state have its updates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Opens and closes the states of one host's agents, and deletes those of dead agents."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import TYPE_CHECKING, Final
 

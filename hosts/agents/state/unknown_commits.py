@@ -6,8 +6,6 @@ group. Next, the entries of `~redo` that are ahead of `~turn` are applied in ord
 step. None is applied twice, because its marker is written with it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 from typing import Final

@@ -1,7 +1,5 @@
 """The AG-UI protocol."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Any, Final, cast

@@ -4,8 +4,6 @@ A question's run is named after the browser's message, so a repeated request fin
 Invariant: a request replaces an exchange only if it asks for that, and is not known to be stale.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress

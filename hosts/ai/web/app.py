@@ -4,8 +4,6 @@ It stores nothing. A question's run is named after the browser's message, and ev
 the browser gets names its run, so any web process can serve any request.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 import re

@@ -3,8 +3,6 @@
 The web process does the waiting, because a call that waited in the chat would delay its moves.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import nullcontext, suppress

@@ -1,7 +1,5 @@
 """Reads a chat's conversation and its open questions, for a page."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import b64decode
 from collections.abc import Iterator, Sequence

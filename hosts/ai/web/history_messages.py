@@ -1,7 +1,5 @@
 """Renders a chat's conversation as the messages of a browser protocol."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from copy import deepcopy

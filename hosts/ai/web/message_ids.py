@@ -4,8 +4,6 @@ A question keeps the ID that its page gave it, unless one of the rules below app
 answer begin with the digest of its run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What the two browser protocols have in common: a parsed request, and a writer of one answer."""
 
-from __future__ import annotations
-
 import json
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Iterator, Sequence

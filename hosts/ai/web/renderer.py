@@ -4,8 +4,6 @@ Both the live stream and the stored conversation use it. Invariant: the same eve
 same frames, with the same IDs, and joining the deltas of a block changes only the frames of those.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Streams one answer as server-sent events, from its start or from where a browser left off."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass

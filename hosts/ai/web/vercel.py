@@ -1,7 +1,5 @@
 """The UI message stream of Vercel's AI SDK."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Any, Final, Literal, cast
 

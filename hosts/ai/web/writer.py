@@ -4,8 +4,6 @@ The frames depend only on the answer's events. Any web process can therefore con
 writing it again and skipping what the browser already has.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads open runs, their journals and the state of their agents from a backup file."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path

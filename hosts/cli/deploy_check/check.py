@@ -1,7 +1,5 @@
 """Decides for each open run of a snapshot whether the given classes can replay it."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 from typing import Final

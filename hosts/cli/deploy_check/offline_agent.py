@@ -4,8 +4,6 @@ The agent can read its name, arguments, metadata and state, and can make proxies
 running cluster raises `NeedsCluster`, so a replay cannot change a cluster.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable
 from types import SimpleNamespace

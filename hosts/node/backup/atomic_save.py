@@ -4,8 +4,6 @@ The stream goes to a temporary file in the same folder, which is synced, verifie
 The temporary file is deleted after any failure. Only the owner can read either file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterable, Callable

@@ -5,8 +5,6 @@ must be a client session number that was never used; otherwise the commands woul
 duplicates.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.consistency.ring.placement import Ring

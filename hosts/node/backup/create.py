@@ -15,8 +15,6 @@ agent turn completely or not at all, and the group's state as of one entry.
 Each key is read from one of its owners. If every store is on all hosts, only this host is copied.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from functools import partial

@@ -3,8 +3,6 @@
 The simulator replaces this class, so that the same code works on simulated disks.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable, Mapping
 from pathlib import Path

@@ -3,8 +3,6 @@
 A backup has rows and no database pages, so only rows that outlive a value can still hold it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, cast
 

@@ -19,8 +19,6 @@ unfinished or truncated. The bodies, called parts, are:
     ["end", {counts}]                         last, once
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from hashlib import blake2b
 from struct import Struct

@@ -1,7 +1,5 @@
 """The summaries that backup, restore and recovery return."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime

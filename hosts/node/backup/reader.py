@@ -4,8 +4,6 @@ Parts are yielded decoded and in order. A reader that reaches the end without an
 complete backup.
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -7,8 +7,6 @@ snapshot and never see the old group's entries. One commit of the log switches t
 generation; the old one stays until the host starts, so the saved log can undo the recovery.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from contextlib import closing, contextmanager
 from dataclasses import replace

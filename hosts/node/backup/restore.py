@@ -1,7 +1,5 @@
 """Restores a cluster from a backup."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
 from functools import partial

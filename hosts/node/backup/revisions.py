@@ -7,8 +7,6 @@ a group issues far fewer than a million revisions per second, so its revision st
 number of microseconds since 1970.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.core.errors import ConfigError

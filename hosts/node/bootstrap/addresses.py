@@ -6,8 +6,6 @@ Invariants:
 - A wildcard address never enters the group's configuration, because no peer can dial it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Set
 from contextlib import suppress

@@ -14,8 +14,6 @@ Invariants:
 `decide` is a pure function, which `Bootstrap` calls again after every change.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Until then, the host knows neither the group's keys nor which store keys it should have.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from quorate.core.calls.retry import Backoff

@@ -1,7 +1,5 @@
 """Logs that this host's folder is a copy, and that copied folders prevent an election."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from quorate.core.raft.driver import RaftDriver

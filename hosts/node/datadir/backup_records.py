@@ -1,7 +1,5 @@
 """What the Raft group stores about backups: the time of the last one, and a restore's pause."""
 
-from __future__ import annotations
-
 from quorate.consistency.store.catalog import NAMESPACE, stored_value
 from quorate.core.machine.machine import Machine
 

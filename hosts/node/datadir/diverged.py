@@ -7,8 +7,6 @@ Invariants:
 - If no state had a majority, the host does not start until an operator has chosen one.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -8,8 +8,6 @@ with `WrongDataFolder` before anything is written. So is a folder whose log reco
 version that the release does not support.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Decides when a database file has enough free pages to be rewritten."""
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

@@ -4,8 +4,6 @@ A host restricts the permissions of the files that it creates, including those f
 releases, and logs that once. It only warns about files that the operator supplied.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from pathlib import Path

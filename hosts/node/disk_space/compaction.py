@@ -1,7 +1,5 @@
 """Returns the free pages of a host's files to the operating system, one host at a time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Collection

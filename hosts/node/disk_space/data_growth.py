@@ -5,8 +5,6 @@ more than `SMALL_BYTES`. Many small results add up, so they lose that allowance 
 reserve is used. The rows of a cancelled run are free, because it must end to be deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final, cast
 

@@ -5,8 +5,6 @@ A host's headroom is its free space above the reserve. While that is ample, the 
     disk.headroom [bytes] -> None
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ LMDB knows the size of each table. Two tables hold the keys of many namespaces, 
 steps finds each namespace's share. Sizes are therefore always current, and only the shares age.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Finds out whether the job, message or run that has made a call can still repeat it."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from quorate.hosts.runs.rows import RUNS, read_run

@@ -4,8 +4,6 @@ A component that needs many earlier components receives `AgentComponents` itself
 later component is passed as a lambda, which looks that component up only when it is called.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from itertools import islice

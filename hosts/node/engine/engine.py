@@ -4,8 +4,6 @@ Events reach the components in layer order. Everything runs on the host's event 
 random generator, the connections and the Raft group come from `context`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final

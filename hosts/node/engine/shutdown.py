@@ -5,8 +5,6 @@ host, finish their running steps and the messages that they have accepted. They 
 the lease ends, or continue when the host returns.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 The runs come from the index of open runs. Only the agents without a host are read.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from itertools import islice

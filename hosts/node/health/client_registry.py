@@ -6,8 +6,6 @@ Nothing here is stored or sent until somebody asks. Rows may gain fields, but ne
     presence.consumers [queues or None] -> the consumers of these queues, or of all
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence

@@ -6,8 +6,6 @@ for a dead host.
     health.report [host, with details] -> that host's report (`report.py`), forwarded if necessary
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ A damaged host keeps serving its intact keys while the cluster needs it for a ma
 its damage before it asks the others for theirs, so two damaged hosts never count on each other.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Sequence

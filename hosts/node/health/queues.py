@@ -1,7 +1,5 @@
 """Combines the replicated state of queues with the consumers that the hosts report."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, defaultdict
 from dataclasses import dataclass

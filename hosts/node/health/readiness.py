@@ -1,7 +1,5 @@
 """Decides whether a host can be relied on, for `/readyz` and `ok-to-stop` alike."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ Building it never waits for another host or opens the stores. Hosts of different
 reports, so fields may be added but never changed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Collects a host's local view of the Raft group for `host.status()`, the admin API and the CLI."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.core.raft.members import Member

@@ -1,7 +1,5 @@
 """Decides whether the cluster keeps its majority and all store data if one member stops now."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.core.errors import NotFound

@@ -4,8 +4,6 @@ An event goes to both places or to neither. A lasting condition is logged once. 
 first events are logged immediately and the last one within a minute.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Hashable

@@ -4,8 +4,6 @@ It reports changes as this host sees them, and never polls. The event kinds are 
 for log filters, and `docs/reference/monitoring.md#logs` lists them.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterable, Mapping

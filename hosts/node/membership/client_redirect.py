@@ -3,8 +3,6 @@
 clients.leave [seconds] -> None, when the clients have left or the seconds have passed
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final

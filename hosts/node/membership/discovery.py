@@ -4,8 +4,6 @@ The name is resolved only while a member or this host's own address is missing. 
 DNS answer never closes a connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Deletes the records that the cluster keeps about a host that is no longer a member."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

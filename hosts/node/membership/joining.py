@@ -4,8 +4,6 @@ The request is a ticket in the host's handshake, so it is authenticated like any
 that sees the ticket passes it to the leader, and refuses the connection until the host is added.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

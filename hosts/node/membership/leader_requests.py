@@ -1,7 +1,5 @@
 """Sends requests about the membership to the leader."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any, Final

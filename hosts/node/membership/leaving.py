@@ -3,8 +3,6 @@
 This is the last step of a stop, because only a member can release its locks, agents and leases.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -4,8 +4,6 @@ Only the leader changes the membership, one change at a time. Other hosts forwar
 change that may or may not have happened raises `OutcomeUnknown`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable

@@ -4,8 +4,6 @@ It relies on the ring and on the progress reports that the stores exchange. Ever
 a sequence number for each writer, even for keys that the member does not own.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Passes store data to a new member, and away from a host that is removed or stops."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

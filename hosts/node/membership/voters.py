@@ -10,8 +10,6 @@ Invariants:
   host that an operator has removed stays removed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager, suppress

@@ -4,8 +4,6 @@ work.hand_over [seconds for the work, seconds until the removal is abandoned] ->
 work.stay [] -> None
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -5,8 +5,6 @@ number of events and reports, and their numbers show a slow reader what it has m
 informational: no other component waits for it or bases a decision on it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable

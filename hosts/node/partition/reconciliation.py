@@ -6,8 +6,6 @@ exchanges. Beyond its size limits it keeps counting, so a truncated report is re
 module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass
 from itertools import islice

@@ -3,8 +3,6 @@
 While the stores are not open, queries return empty results and do not open them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, cast
 

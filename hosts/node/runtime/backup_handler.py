@@ -16,8 +16,6 @@ copies expire if the requests stop.
     backup.end [number]
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -5,8 +5,6 @@ when it is closed, or at the next start after a crash. A copy needs as much disk
 original.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor

@@ -4,8 +4,6 @@ Tests and the simulator replace them by setting `host.dependencies` before `star
 have no effect.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -6,8 +6,6 @@ requested, and give their times as ages, so wall clocks need not agree.
     health.history [] -> [[age in seconds, {counter: total}], ...], the oldest first
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 A `Runtime` starts once and closes once. A restarted host has a new one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -4,8 +4,6 @@ A web server has its own handlers, and waits for its lifespan however many signa
 handlers are therefore wrapped while a host stops, and restored afterwards.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading

@@ -7,8 +7,6 @@ The host asks before it writes to its folder. If no leader answers then, perhaps
 needs this host's vote, it starts and keeps asking until its own state has reached the version.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

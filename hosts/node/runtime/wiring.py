@@ -1,7 +1,5 @@
 """Connects a host's components, and derives each component's configuration from `Settings`."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded

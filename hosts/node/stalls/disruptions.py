@@ -5,8 +5,6 @@ this host. A fault that hits every host would otherwise stall them all, and leav
 agents.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -8,8 +8,6 @@ The host's event loop sends the child a pulse at regular intervals. The child se
 while a pulse is overdue, unless the host is suspended, and exits as soon as the host has ended.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import math

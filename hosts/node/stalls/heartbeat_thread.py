@@ -14,8 +14,6 @@ Invariants:
   dead process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

@@ -7,8 +7,6 @@ The followers replace a slow leader, because its own resignation would be as lat
 messages. A leader that cannot reach a voter transfers the leadership itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Sequence

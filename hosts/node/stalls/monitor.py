@@ -8,8 +8,6 @@ virtual time there is no heartbeat thread. The message is:
      "lease": the lease under which it runs agents, or 0}
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Final, Protocol
 from weakref import WeakValueDictionary

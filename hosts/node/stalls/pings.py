@@ -1,7 +1,5 @@
 """Measures the round trips from this host to others, and compares them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from contextlib import suppress

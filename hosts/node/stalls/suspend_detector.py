@@ -5,8 +5,6 @@ timer that does count it. If that timer expired more than once unnoticed, the ho
 deadlines.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Builds and closes the components of a host's stores, and routes events to them."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, Protocol, cast
 

@@ -5,8 +5,6 @@ message, because it may own keys that its own program never uses. A cluster with
 overhead.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Formats API responses about agents and their hosts as human-readable text."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

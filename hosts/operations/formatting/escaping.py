@@ -4,8 +4,6 @@ Keys, names and values are untrusted. Their control characters and newlines are 
 escapes, which also keeps JSON output valid.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

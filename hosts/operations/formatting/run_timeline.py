@@ -1,7 +1,5 @@
 """Formats the output of `quorate run timeline`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Formats API responses about stores and network partitions as human-readable text."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Formats API responses as human-readable text."""
 
-from __future__ import annotations
-
 import datetime as dt
 import json
 from collections.abc import Iterable, Mapping, Sequence

@@ -4,8 +4,6 @@ The scheduler shadows methods of the event loop, and learns what a call means fr
 its callers. No Python release promises to keep the names that it finds there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from asyncio import tasks, timeouts

@@ -5,8 +5,6 @@ clock could therefore send a replay down another path. A program may hold these 
 name, so their code is exchanged, and not the attributes of the module.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

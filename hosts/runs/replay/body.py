@@ -1,7 +1,5 @@
 """What a run's body can ask for, and how its main task ends."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import sys

@@ -5,8 +5,6 @@ until that row has been asked for again, so a race ends as it did the first time
 never asks, the row is postponed: it is handed over out of order should the body ask after all.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping

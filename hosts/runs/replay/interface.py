@@ -1,7 +1,5 @@
 """What the replay of a body needs from its host, and what it gives back."""
 
-from __future__ import annotations
-
 from typing import NamedTuple, Protocol
 
 from quorate.hosts.runs.replay.requests import Request

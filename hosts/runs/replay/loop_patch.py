@@ -1,7 +1,5 @@
 """Shadows methods of an event loop for a moment, and holds the callbacks taken from it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextvars import Context, copy_context

@@ -1,7 +1,5 @@
 """What a body has asked for and waits on: a step, a message, a time, or its cancellation."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextvars import Context

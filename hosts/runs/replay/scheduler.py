@@ -5,8 +5,6 @@ real I/O wakes is held until `release_io`. To fill the queue, four methods of th
 and its task factory is chained, but only while callbacks of this body execute.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Callable, Coroutine

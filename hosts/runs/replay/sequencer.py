@@ -5,8 +5,6 @@ over. A body that does not ask for what was recorded is given time for its real 
 either goes on without those rows or, if it is on another path, is stopped.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import sys

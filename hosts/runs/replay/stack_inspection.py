@@ -1,7 +1,5 @@
 """Tells whose code called asyncio while a body runs: the body's own, or quorate's."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import lru_cache
 from pathlib import PurePath

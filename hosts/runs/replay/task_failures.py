@@ -4,8 +4,6 @@ asyncio marks an error as retrieved when code awaits or inspects its future. How
 `shield` and `cancel()` set that mark too, so theirs is postponed until the execution ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from functools import partial

@@ -1,7 +1,5 @@
 """The tasks of a run's body, each with an identity that is the same in every execution."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from contextlib import suppress

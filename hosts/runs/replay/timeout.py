@@ -1,7 +1,5 @@
 """How long a replay waits for a body to ask for rows that it asked for before."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from typing import Final

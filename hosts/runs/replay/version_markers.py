@@ -7,8 +7,6 @@ work. Without proof that this code had the call, the run keeps the old branch, w
 started step under the same idempotency key.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Mapping
 from functools import lru_cache

@@ -4,8 +4,6 @@ The HTML contains no cluster data, so it needs no token. It calls the API with t
 user enters. Its content security policy allows only its own script and connections to this host.
 """
 
-from __future__ import annotations
-
 from base64 import b64encode
 from functools import cache
 from hashlib import sha256

@@ -4,8 +4,6 @@ Invariants: A message is sent before the first await, so a client's messages kee
 classes that are registered on the hosts can be started, as in the rest of the admin API.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Final, TypedDict
 

@@ -4,8 +4,6 @@ A client can reach only the functions in those tables. Its arguments must match 
 annotations.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence

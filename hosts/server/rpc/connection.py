@@ -4,8 +4,6 @@ Invariants: Calls start in the order of their arrival, and each ends with exactl
 All state for a client is bounded, and is released when its connection closes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """Builds the dispatch table of the client protocol from the operations of `hosts/operations`."""
 
-from __future__ import annotations
-
 from pkgutil import resolve_name
 from typing import Any
 

@@ -5,8 +5,6 @@ for watches. A client that stays silent or sends a malformed frame is disconnect
 released. A client of a release before `PREVIOUS_RELEASE` is refused.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress

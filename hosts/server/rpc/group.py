@@ -4,8 +4,6 @@ Only the commands and reads that the public API uses are allowed. Reserved names
 because hosts trust the rows that quorate keeps there.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

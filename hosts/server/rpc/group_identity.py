@@ -1,7 +1,5 @@
 """Tells a client which group this host belongs to, so that it detects a restore or a wipe."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from quorate.core.errors import Unavailable

@@ -4,8 +4,6 @@ One timer and one frame serve all clients. A host that cannot serve sends nothin
 clients then send pulses, and learn the reason from the answers.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

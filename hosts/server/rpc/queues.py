@@ -1,7 +1,5 @@
 """Serves a client's queue calls; the server side of `hosts/client/queues.py`."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ A run's own exception is sent as a value. If it were raised, the client would tr
 of this member and retry.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.core.errors import NotFound, QuorateError

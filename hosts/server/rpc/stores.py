@@ -3,8 +3,6 @@
 Sessions arrive and return as tokens, so this host keeps no session state for a client.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from inspect import signature
 from typing import Any, Final, Literal

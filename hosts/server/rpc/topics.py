@@ -1,7 +1,5 @@
 """Serves a client's topic calls; the server side of `hosts/client/topics.py`."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Literal
 

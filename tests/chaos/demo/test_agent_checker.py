@@ -1,7 +1,5 @@
 """The demo's checks of agents detect every kind of violation."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The demo's exit code and its views, without host processes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """The demo's verdict on consistency levels detects every kind of violation."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The record that is kept outside the hosts detects violations, with no false positives."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.chaos.demo.write_ledger import Copy, Ledger, Ranges

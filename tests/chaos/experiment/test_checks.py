@@ -1,7 +1,5 @@
 """The checks of an experiment's history, on histories written by hand."""
 
-from __future__ import annotations
-
 from itertools import count
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`quorate chaos run FILE` and `quorate chaos example`, with the examples in virtual time."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

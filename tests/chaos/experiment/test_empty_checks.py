@@ -1,7 +1,5 @@
 """A check that saw nothing is unknown, whatever the hosts' own invariants say."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Expectations are decided correctly for histories written by hand."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path

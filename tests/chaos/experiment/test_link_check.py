@@ -1,7 +1,5 @@
 """The check that a link's latency is in effect."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.chaos.experiment.link_check import _leaks

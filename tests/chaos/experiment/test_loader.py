@@ -1,7 +1,5 @@
 """An experiment file is read as written, and each mistake is reported with its line."""
 
-from __future__ import annotations
-
 import random
 import re
 import sys

@@ -1,7 +1,5 @@
 """Expectations about the program's records, and the keys that start the user's commands."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from pathlib import Path

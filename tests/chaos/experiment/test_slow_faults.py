@@ -1,7 +1,5 @@
 """Experiments with slow disks and links, from the file to the verdict, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from math import inf

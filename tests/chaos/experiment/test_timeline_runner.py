@@ -1,7 +1,5 @@
 """The timeline interpreter, on a stage that only records what is done to it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from math import inf

@@ -1,7 +1,5 @@
 """Experiments with the user's own code: deploys, invariants, start hooks and bursts."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Experiments run in virtual time: results, repeatability, generated timelines, injected bugs."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The catalogue of faults agrees with its two back ends."""
 
-from __future__ import annotations
-
 from quorate.chaos.faults.catalogue import CATALOGUE, LIVE, VIRTUAL
 from quorate.chaos.live.faults.catalogue import FAULTS
 from quorate.chaos.virtual.faults import KINDS

@@ -1,7 +1,5 @@
 """The shapes of network partitions, and the guarantees of each."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -4,8 +4,6 @@ starts and works with it.
 Chaos runs show that each bug is detected: see chaos/mutants/README.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import subprocess

@@ -1,7 +1,5 @@
 """The checkers of the probes and of the control's workload, on small histories."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """One worker process: sending commands, pausing, killing, reading all output, and cleanup."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """The worker loop, in a Python that has only the standard library, like that of a peer."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

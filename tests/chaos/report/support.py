@@ -1,7 +1,5 @@
 """Builds histories for tests, and parses the HTML of a report."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 from html.parser import HTMLParser

@@ -5,8 +5,6 @@ optionally one stale read. It is determined by its seed. The real checker is use
 violation gets a realistic counterexample.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field

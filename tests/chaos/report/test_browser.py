@@ -1,7 +1,5 @@
 """The report in a real headless browser: layout, script and screenshots."""
 
-from __future__ import annotations
-
 import re
 import struct
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The report's figures, on histories small enough to verify by counting."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The costs of each level: against a brute-force model, and against what real replicas did."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from random import Random

@@ -1,7 +1,5 @@
 """Outages per consistency level, measured in small written histories."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

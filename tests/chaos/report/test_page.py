@@ -1,7 +1,5 @@
 """The report's HTML has the right contents, and is complete, small and properly escaped."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

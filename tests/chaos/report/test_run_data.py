@@ -1,7 +1,5 @@
 """The output of a killed run is read as far as possible, and repairs are reported."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The server over a folder of runs: the list, each report, the latest, and what it refuses."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """User-defined subjects, as selected by `--subject module:Class`."""
 
-from __future__ import annotations
-
 import asyncio
 
 from quorate.chaos.virtual.subject import Subject

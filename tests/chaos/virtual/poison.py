@@ -1,7 +1,5 @@
 """A simulated cluster whose user code can kill or freeze its host. Killed hosts are restarted."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Setup for scenarios on whole hosts: a cluster with a leader, and programs that run on it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

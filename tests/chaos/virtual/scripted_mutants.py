@@ -1,7 +1,5 @@
 """Injected bugs that random runs rarely trigger, so only scripted scenarios use them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.chaos.mutants.mutant import (

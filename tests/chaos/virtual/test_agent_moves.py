@@ -7,8 +7,6 @@ One agent moves while programs on all hosts write to it. At the chosen step, a h
 for longer than its lease. The whole run is then checked like any other.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from functools import partial

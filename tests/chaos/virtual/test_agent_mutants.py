@@ -5,8 +5,6 @@ the code, so up to `SEEDS_MAX` further seeds are tried. test_agent_moves.py has 
 bug, for moves.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.chaos.mutants.catalogue import virtual_mutants

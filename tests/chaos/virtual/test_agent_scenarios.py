@@ -2,8 +2,6 @@
 produce.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from quorate import Agent

@@ -1,7 +1,5 @@
 """Seeded runs of agents on whole hosts in virtual time pass."""
 
-from __future__ import annotations
-
 from quorate.chaos.virtual.agents.subject import AgentsSubject
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.run import Report, Run

@@ -1,7 +1,5 @@
 """Watches that resume together share decoded pages, and use a bounded slice of each iteration."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator, Callable

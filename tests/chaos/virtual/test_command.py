@@ -1,7 +1,5 @@
 """`quorate chaos virtual`: seeds, progress, and the trace of a failure."""
 
-from __future__ import annotations
-
 import json
 import re
 

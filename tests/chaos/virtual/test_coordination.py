@@ -2,8 +2,6 @@
 found.
 """
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """Work that kills or freezes its host is marked as failed, and other work on that host is not."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Short-lived objects leave nothing on disk. `chaos.virtual.endurance` runs this for an hour."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """Simulated links have a bandwidth and a window, and simulated disks can hang."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

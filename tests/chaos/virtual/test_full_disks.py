@@ -1,7 +1,5 @@
 """A host with a full disk keeps serving what needs no disk, and reports what it cannot do."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate import Agent

@@ -3,8 +3,6 @@
 The tests also cover the shares of the budget, and the health warning.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import contextmanager, suppress

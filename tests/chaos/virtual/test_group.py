@@ -1,7 +1,5 @@
 """The group keeps its invariants on whole hosts, under every kind of fault."""
 
-from __future__ import annotations
-
 from quorate.chaos.virtual.seeds import BatchOptions
 from tests.amounts import seed_batches
 

@@ -1,7 +1,5 @@
 """Each checker, against a history with one injected violation and against a valid one."""
 
-from __future__ import annotations
-
 from quorate.chaos.virtual.group import checker
 from quorate.chaos.virtual.group.history import Effect, History, Kind, Op
 

@@ -1,7 +1,5 @@
 """Each check of the external invariant monitor, with the fault that it must detect."""
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 from quorate.chaos.virtual.group.history import History, Op

@@ -3,8 +3,6 @@
 A run changes with the product's messages, so up to `SEEDS_MAX` further seeds are tried.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.chaos.mutants.catalogue import virtual_mutants

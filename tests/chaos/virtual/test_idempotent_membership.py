@@ -1,7 +1,5 @@
 """Membership and leadership changes are idempotent under one request ID, across hosts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """What an idle leader sends to one follower does not depend on the number of hosts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A new host joins a running cluster, and never starts a second one."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 

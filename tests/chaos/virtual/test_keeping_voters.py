@@ -1,7 +1,5 @@
 """A cluster that keeps its voters gives the vote of a silent one to a learner."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A cluster grows and shrinks only by starting and stopping hosts."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

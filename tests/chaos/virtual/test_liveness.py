@@ -1,7 +1,5 @@
 """The subject `liveness`: its checker's rules, seeded runs and injected bugs."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 

@@ -1,7 +1,5 @@
 """When a simulated process ends, its loop discards the work that had not started."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import warnings

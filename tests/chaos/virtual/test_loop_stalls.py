@@ -2,8 +2,6 @@
 runs. The thread is simulated here, since virtual time has no threads.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A member change either completes or is refused: it never leaves the group without a leader."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

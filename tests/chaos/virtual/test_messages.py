@@ -2,8 +2,6 @@
 pass, and each injected bug is found.
 """
 
-from __future__ import annotations
-
 import os
 
 import pytest

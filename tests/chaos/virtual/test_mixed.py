@@ -1,7 +1,5 @@
 """The default simulator run: drawn configurations, rare situations, and the ownership bug."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The simulator finds a move, stop, lock or revocation that wrongly says `not_applied`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

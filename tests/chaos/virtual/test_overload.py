@@ -1,7 +1,5 @@
 """The subject `overload`: its checker's rules, seeded runs and injected bug."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The positive control loses acknowledged writes."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The checker of generated programs accepts only what a program or a fault explains."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -6,8 +6,6 @@ run on new hosts. Each calls a ledger of its own, which begins on an old host.
 `QUORATE_PROGRAMS=10000:12000` runs the programs with those seeds.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from collections import Counter

@@ -6,8 +6,6 @@ are far apart, and a difference is excused only after two of a program's timers 
 `QUORATE_PROGRAMS=10000:12000` compares the programs with those seeds.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import random

@@ -1,7 +1,5 @@
 """Generated durable programs keep every promise under faults, and each injected bug is found."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

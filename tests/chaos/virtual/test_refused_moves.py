@@ -1,7 +1,5 @@
 """The checker tells a move that wrongly says `not_applied` from a later move by a host itself."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A removal pauses writes no longer than a transfer, and a refused removal changes nothing."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Adding and replacing a member can be repeated, and a replacement runs in the safe order."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

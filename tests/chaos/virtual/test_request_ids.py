@@ -4,8 +4,6 @@ The tests cover kills, partitions and failovers between attempts, groups in whic
 support request IDs, and expiry after an hour.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import suppress

@@ -2,8 +2,6 @@
 bug is found.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 

@@ -1,7 +1,5 @@
 """Many concurrent runs end soon after their hosts were paused for longer than a lease."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

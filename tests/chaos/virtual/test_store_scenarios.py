@@ -1,7 +1,5 @@
 """Store scenarios that need whole hosts and a forced order of events."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

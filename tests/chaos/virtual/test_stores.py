@@ -1,7 +1,5 @@
 """Stores on whole hosts in virtual time: seeded runs pass, and injected bugs are found."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -4,8 +4,6 @@ Each item arrives once and in order, items in flight fit the buffer, and the can
 no effect. Each injected bug violates one of these guarantees.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress

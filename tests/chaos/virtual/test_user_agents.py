@@ -1,7 +1,5 @@
 """`@pytest.mark.quorate(virtual=True)` runs the tests of a user's agents in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

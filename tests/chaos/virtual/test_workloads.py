@@ -1,7 +1,5 @@
 """The workloads of chaos tests run in virtual time, replay from a seed, and use their own check."""
 
-from __future__ import annotations
-
 import json
 import random
 from dataclasses import replace

@@ -2,8 +2,6 @@
 together.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.chaos.workloads.agents import AgentsWorkload, check_families

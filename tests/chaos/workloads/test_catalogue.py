@@ -1,7 +1,5 @@
 """Every workload by its name, users' own by module and class."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.chaos.workloads.catalogue import WORKLOADS, workload_of

@@ -2,8 +2,6 @@
 expect, a valid history passes, and an injected violation is found.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The checkers for limits and barriers, on borderline histories."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.chaos.workloads.barriers import BarriersWorkload

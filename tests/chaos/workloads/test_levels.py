@@ -1,7 +1,5 @@
 """The small checkers for mixed levels, leased keys and availability."""
 
-from __future__ import annotations
-
 from quorate.chaos.workloads.availability import check_deadlines
 from quorate.chaos.workloads.leases import check_leased
 from quorate.chaos.workloads.mixed import MixedWorkload, check_shown

@@ -2,8 +2,6 @@
 writes.
 """
 
-from __future__ import annotations
-
 from quorate.chaos.workloads.names import NamesWorkload, check_bindings
 from tests.chaos.workloads.written import Pen
 

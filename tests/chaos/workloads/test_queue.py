@@ -1,7 +1,5 @@
 """Queues: each message once, acknowledged ones kept, in order per sender."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.chaos.workloads.queue import QueueWorkload

@@ -1,7 +1,5 @@
 """The checker for runs, on histories of a four-step job with one violation each."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The four session guarantees, checked using only the elements that reads returned."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.chaos.workloads.sessions import SessionsWorkload

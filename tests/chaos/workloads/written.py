@@ -2,8 +2,6 @@
 the other, `begin` and `end` for what overlaps.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.consistency.check.history import History, Recorder

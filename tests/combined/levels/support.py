@@ -1,7 +1,5 @@
 """Healthy but uneven clusters, in which a call that relies on a lucky order fails."""
 
-from __future__ import annotations
-
 import os
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Strong operations of a store adopt newer weak writes, and cost no more where there are none."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """What mixing levels costs an agent, and what the spelled-out strong reads still mean."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 
 import pytest

@@ -1,7 +1,5 @@
 """An agent's state is a dict and a list of events, whatever the levels of class, call and write."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

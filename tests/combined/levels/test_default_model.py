@@ -1,7 +1,5 @@
 """With no level named, a store is a dict under crashes, lost disks and network partitions."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import suppress

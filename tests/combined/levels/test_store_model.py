@@ -1,7 +1,5 @@
 """One caller on one host sees a dict through a strong store, whatever levels its writes have."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

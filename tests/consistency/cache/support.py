@@ -1,7 +1,5 @@
 """Caches on a fake group in virtual time, and computations that can be blocked."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

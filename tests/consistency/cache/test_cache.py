@@ -1,7 +1,5 @@
 """One computation per key in the cluster, and no stale value after an invalidation."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Expiry of cache entries, and eviction when the cache is full."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

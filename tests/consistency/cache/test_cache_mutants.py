@@ -1,7 +1,5 @@
 """Caches with one injected bug each. The scenario for each guarantee must detect its bug."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -2,8 +2,6 @@
 elections.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

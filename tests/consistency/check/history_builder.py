@@ -3,8 +3,6 @@
 Nothing is checked here. The product's own code pairs the events.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

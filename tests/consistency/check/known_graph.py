@@ -3,8 +3,6 @@
 Each `r` step includes the value that it read.
 """
 
-from __future__ import annotations
-
 from tests.consistency.check.history_builder import broken, did, failed, held, lost, txn, unknown
 
 ADYA = "Adya, Weak Consistency, 1999"

@@ -3,8 +3,6 @@
 Bars in comments show which operations overlap.
 """
 
-from __future__ import annotations
-
 from tests.consistency.check.history_builder import (
     broken,
     cas,

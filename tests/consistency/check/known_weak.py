@@ -4,8 +4,6 @@ verdicts.
 `dot` identifies an update, and `versions` lists what was seen.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.consistency.check.history_builder import (

@@ -4,8 +4,6 @@ Invariants: every update has a dot, and a host applies an actor's updates in ord
 dependencies. Each injected bug disables one rule.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from random import Random
 from typing import Any

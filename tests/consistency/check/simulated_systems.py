@@ -4,8 +4,6 @@ Invariant: each operation takes effect at one moment between its call and its re
 histories are valid for every seed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from random import Random

@@ -1,7 +1,5 @@
 """History files round-trip, and every mistake is reported with its line and a remedy."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

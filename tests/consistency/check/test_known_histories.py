@@ -1,7 +1,5 @@
 """Each history with a known verdict gets that verdict, for the expected reason."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.consistency.check.model_names import MODELS

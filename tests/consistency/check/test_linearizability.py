@@ -2,8 +2,6 @@
 values, and on systems known to be correct or corrupted.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import time

@@ -1,7 +1,5 @@
 """Correct systems always pass. Systems with one rule disabled fail, for that rule only."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from random import Random

@@ -1,7 +1,5 @@
 """The CRDT invariants as a Hypothesis state machine over `Scenario`, for real types and mutants."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hypothesis import strategies as st

@@ -5,8 +5,6 @@ Three actors with 53-bit names take turns. Sequence numbers are in the millions 
 operations. Values are short strings.
 """
 
-from __future__ import annotations
-
 import timeit
 from collections.abc import Callable
 from time import process_time

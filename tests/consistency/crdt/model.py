@@ -4,8 +4,6 @@ An operation adds items under its own ID and removes the IDs that it saw. A host
 the items that the operations it received have added and not removed.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.core.values.codec import encode_value

@@ -3,8 +3,6 @@
 Each bug is a plausible mistake, and is described in the mutant's docstring.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

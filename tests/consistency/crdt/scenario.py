@@ -5,8 +5,6 @@ The caller can drop, duplicate and reorder deltas, and merge whole states. Hosts
 `LawBroken` names the violated invariant.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The fast path for joining a common delta equals decoding and merging, or is not taken."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

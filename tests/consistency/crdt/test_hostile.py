@@ -1,7 +1,5 @@
 """Arbitrary bytes are refused or decode to a valid CRDT. No other error is raised."""
 
-from __future__ import annotations
-
 import os
 import random
 from functools import cache

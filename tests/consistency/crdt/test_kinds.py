@@ -1,7 +1,5 @@
 """The results of concurrent operations on each CRDT type."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Every CRDT type keeps its invariants under loss, duplication, reordering and wipes."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

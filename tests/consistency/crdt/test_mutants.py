@@ -1,7 +1,5 @@
 """The invariant tests must catch each injected bug."""
 
-from __future__ import annotations
-
 import inspect
 
 import pytest

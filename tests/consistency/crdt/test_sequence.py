@@ -1,7 +1,5 @@
 """Runs of text that are typed concurrently are not interleaved."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

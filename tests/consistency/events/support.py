@@ -2,8 +2,6 @@
 updates are delivered when the scenario says so.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

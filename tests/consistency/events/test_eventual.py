@@ -1,7 +1,5 @@
 """Eventual events can be appended anywhere and converge on one order, including late events."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

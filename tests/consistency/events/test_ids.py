@@ -1,7 +1,5 @@
 """An event ID is one event, whatever the level of each append."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import product
 

@@ -1,7 +1,5 @@
 """Logs, layers and caches on real hosts with real stores."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

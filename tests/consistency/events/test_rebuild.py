@@ -1,7 +1,5 @@
 """A rebuilt state is what folding everything would give, with snapshots or without."""
 
-from __future__ import annotations
-
 import os
 from contextlib import aclosing
 from typing import Any

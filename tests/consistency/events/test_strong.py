@@ -1,7 +1,5 @@
 """Strong events: dense versions, one order, conditions, retries that are one append."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -5,8 +5,6 @@ the value None and may be collected up to a cut. Time is virtual; every message 
 decoded, so bytes are counted exactly and nothing is shared between hosts.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable

@@ -1,8 +1,6 @@
 """An exchange does a bounded amount of work in each turn of the loop, and in all about as much as
 there is data. Work is counted, not timed."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import product
 

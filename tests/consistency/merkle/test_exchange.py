@@ -1,7 +1,5 @@
 """What an exchange transfers, and what it costs."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

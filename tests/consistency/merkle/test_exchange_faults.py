@@ -1,7 +1,5 @@
 """How an exchange behaves when the peer, the network or the disk fails."""
 
-from __future__ import annotations
-
 import random
 from array import array
 from typing import Any

@@ -1,7 +1,5 @@
 """Whatever a peer sends, an exchange answers, ignores or refuses; nothing else ever comes out."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from typing import Any

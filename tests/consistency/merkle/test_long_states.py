@@ -1,7 +1,5 @@
 """States too long for one message: in parts, resumed, and between hosts of two versions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

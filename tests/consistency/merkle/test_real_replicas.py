@@ -1,7 +1,5 @@
 """The exchange over the real store replicas: registers, CRDTs, tombstones, logs and disks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

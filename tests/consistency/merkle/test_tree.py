@@ -1,7 +1,5 @@
 """The digest tree: what it must show, and what it must not depend on."""
 
-from __future__ import annotations
-
 import os
 import random
 

@@ -5,8 +5,6 @@ change causes a rebuild. The flags are the same as for Toxiproxy, so the standar
 compiled once for both. If Go is missing, the error says so.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -3,8 +3,6 @@
 Log indexes are omitted, so that checkers can use only the responses.
 """
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from typing import Any
 

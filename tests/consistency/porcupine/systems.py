@@ -4,8 +4,6 @@ A history contains the responses that such a system would give, and may or may n
 No witness is recorded, so checkers can use only the responses.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from random import Random
 from typing import Any

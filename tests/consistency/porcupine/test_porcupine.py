@@ -4,8 +4,6 @@ Porcupine (Athalye 2017) shares no code and no author with our checker. The two 
 identical, and "unknown" is not accepted.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections import Counter

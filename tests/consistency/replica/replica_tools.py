@@ -3,8 +3,6 @@
 The network can be partitioned between pairs of hosts. Restarts keep what is on disk.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field

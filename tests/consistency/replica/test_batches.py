@@ -1,7 +1,5 @@
 """The fast paths of a batch give the same messages and states as the general ones."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from random import Random
 

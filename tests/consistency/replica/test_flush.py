@@ -1,7 +1,5 @@
 """A flush completes in slices, and a read between slices sees all changes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

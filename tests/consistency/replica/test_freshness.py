@@ -2,8 +2,6 @@
 folders.
 """
 
-from __future__ import annotations
-
 from quorate.consistency.replica.freshness import Freshness
 from quorate.consistency.replica.progress import ReplicationProgress, Report
 

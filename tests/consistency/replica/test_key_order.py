@@ -2,8 +2,6 @@
 appear.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

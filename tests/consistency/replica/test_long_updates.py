@@ -1,7 +1,5 @@
 """Updates too long for one message are logged and pushed in parts, and applied atomically."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

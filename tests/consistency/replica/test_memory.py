@@ -1,7 +1,5 @@
 """What a replica keeps in memory of states that are on its disk, and how it reads them back."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Hosts that do not own a key get only rate-limited progress notices of its updates."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

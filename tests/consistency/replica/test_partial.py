@@ -1,7 +1,5 @@
 """Clusters larger than the number of replicas, new owners, and peers that send invalid messages."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

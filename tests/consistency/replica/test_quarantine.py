@@ -3,8 +3,6 @@
 Two hosts of a later version know a type of value that host c does not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

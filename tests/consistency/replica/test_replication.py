@@ -2,8 +2,6 @@
 crashes, full disks and wrong clocks.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.consistency.replica import redo_log

@@ -7,8 +7,6 @@ record is one variable, which only a host in the majority can write and which ea
 0.1 s.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

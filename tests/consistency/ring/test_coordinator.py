@@ -1,7 +1,5 @@
 """The coordinator's decision table, row by row, and the state that it keeps."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

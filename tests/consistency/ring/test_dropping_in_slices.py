@@ -1,7 +1,5 @@
 """A former owner drops a large partition over several turns of its loop."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Keys move when hosts join and leave. No key is lost unless `replicas` hosts are lost."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

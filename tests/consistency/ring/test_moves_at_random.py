@@ -4,8 +4,6 @@ A host is killed only when every update has reached all its owners. An update th
 acknowledged is lost with that host's disk, and no move can prevent that.
 """
 
-from __future__ import annotations
-
 import os
 import random
 

@@ -1,7 +1,5 @@
 """Placement: stable for ever, balanced, and moving no more than it must."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

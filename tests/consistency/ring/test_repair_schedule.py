@@ -2,8 +2,6 @@
 advances.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.consistency.ring.rebalancer import RebalancerConfig

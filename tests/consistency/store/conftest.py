@@ -1,7 +1,5 @@
 """A shared three-host cluster in virtual time, and helpers for tests that inject faults."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from functools import partial

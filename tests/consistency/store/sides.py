@@ -1,7 +1,5 @@
 """Helpers for tests that partition a virtual cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Code that is shared by the tests of this folder."""
 
-from __future__ import annotations
-
 from quorate import Host
 from tests.consistency.store.conftest import until
 

@@ -1,7 +1,5 @@
 """Every line of the stores' API, on three real hosts."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Bad input: a clear error each, and nothing is lost or changed."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

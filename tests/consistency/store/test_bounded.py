@@ -1,7 +1,5 @@
 """A bounded read on the majority side answers while a host is down, and says so."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate import StaleReplica, bounded

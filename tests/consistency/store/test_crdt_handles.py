@@ -1,7 +1,5 @@
 """Typed handles: every type, its operations, and what all hosts then show."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

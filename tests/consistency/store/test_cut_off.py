@@ -1,7 +1,5 @@
 """What each level does in a minority, by the store's policy, and after the heal."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A store that names no level is strong, and still sees the data that was written weakly."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """Common updates take the direct path, which gives what the general path gives."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 from unittest.mock import patch

@@ -4,8 +4,6 @@ To bring the table up to date: `QUORATE_WRITE_PAGE=1 pytest
 tests/consistency/store/test_documented_levels.py`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Awaitable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A membership test on a set looks up only that element."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

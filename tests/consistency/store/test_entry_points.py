@@ -3,8 +3,6 @@
 Values are drawn from a seed, and each goes through every entry point.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Awaitable, Callable
 from typing import Any

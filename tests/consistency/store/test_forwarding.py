@@ -2,8 +2,6 @@
 leave.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

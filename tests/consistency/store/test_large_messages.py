@@ -1,7 +1,5 @@
 """Values longer than one message, requested through a host that does not have them."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

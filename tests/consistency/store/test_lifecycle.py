@@ -1,7 +1,5 @@
 """The lifecycle of stores: opened on demand, kept across restarts, and no name used twice."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from functools import partial

@@ -1,7 +1,5 @@
 """A session whose write died with a removed host fails once and is usable afterwards."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate import SessionLost, StaleReplica

@@ -2,8 +2,6 @@
 counterexample.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from itertools import permutations

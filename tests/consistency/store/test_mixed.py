@@ -1,7 +1,5 @@
 """Mixing levels on one key is never silent, and leaves the key with one type."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import product
 

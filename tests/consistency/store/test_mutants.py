@@ -1,7 +1,5 @@
 """Injected bugs: each guarantee of stores has a scenario that fails without it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

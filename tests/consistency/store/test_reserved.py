@@ -1,7 +1,5 @@
 """A program cannot reach quorate's own keys by accident."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate import UsageError

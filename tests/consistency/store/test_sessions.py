@@ -1,7 +1,5 @@
 """Sessions: never back in time, on any host, over reconnects and failover."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

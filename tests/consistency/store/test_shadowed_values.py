@@ -1,7 +1,5 @@
 """A local deletion hides a strong value for as long as there is one to hide."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate import Host

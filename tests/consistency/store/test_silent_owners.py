@@ -1,7 +1,5 @@
 """Calls on a host that does not own the key, while owners are silent but their links are up."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

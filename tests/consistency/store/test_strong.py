@@ -1,7 +1,5 @@
 """The strong plane alone: compare, retry, deadlines, and the cheap check for strong values."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from unittest.mock import patch

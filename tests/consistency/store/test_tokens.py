@@ -1,7 +1,5 @@
 """Session tokens record what was seen, and cannot be forged."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.consistency.store.tokens import (

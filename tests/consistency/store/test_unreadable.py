@@ -2,8 +2,6 @@
 can be read, and skips the others.
 """
 
-from __future__ import annotations
-
 import datetime as dt
 from contextlib import suppress
 from decimal import Decimal

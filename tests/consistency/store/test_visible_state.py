@@ -1,7 +1,5 @@
 """Mixed levels on one key: which of both planes a reader sees."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.consistency.replica.states import RegisterEntry, RegisterState

@@ -1,7 +1,5 @@
 """A causal context is a set of dots: everything is compared with a plain set."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

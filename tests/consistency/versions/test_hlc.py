@@ -1,7 +1,5 @@
 """Stamps grow, follow cause and effect, and never follow a clock that runs away."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.consistency.versions.hlc import COUNTER_BITS, ClockAhead, HybridClock

@@ -1,7 +1,5 @@
 """Vectors: covers, join, meet, add; absent is 0."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

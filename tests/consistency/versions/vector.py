@@ -3,8 +3,6 @@
 An entry covers all updates of its actor up to `seq`. Only `add` and `extend` modify an argument.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 

@@ -1,7 +1,5 @@
 """The reads that a listing makes."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The body of a lock is cancelled when the lock is lost, and by nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

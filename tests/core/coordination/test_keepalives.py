@@ -1,7 +1,5 @@
 """The leader confirms keepalives together, and never by a round that began before they arrived."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

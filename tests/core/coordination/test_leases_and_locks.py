@@ -1,7 +1,5 @@
 """Leases, locks, elections and watches in virtual time: cut off, deposed, late, compacted."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

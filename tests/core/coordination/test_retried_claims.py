@@ -1,7 +1,5 @@
 """Retrying leases and locks after the first response was lost."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

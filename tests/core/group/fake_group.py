@@ -4,8 +4,6 @@ A host can be partitioned, the leader can change, and entries can be skipped as 
 Everything above the driver is the real code.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable

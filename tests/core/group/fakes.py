@@ -1,8 +1,6 @@
 """A driver for one host without a network: what is submitted is applied in the next turn, unless
 the script says otherwise."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Calls that bind agents: their results, their errors, and which host continues a sweep."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """All expired calls end, whatever one of them does while it is ending."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

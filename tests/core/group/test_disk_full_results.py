@@ -2,8 +2,6 @@
 others, and their callers get the result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Replicas that differ leave service; the majority stays, and nobody is blamed for lagging."""
 
-from __future__ import annotations
-
 from quorate.core.group.divergence import DigestWatch, Report
 
 THREE = ("a", "b", "c")

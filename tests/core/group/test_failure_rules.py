@@ -1,7 +1,5 @@
 """The table is exhaustive: a new engine outcome without a row fails here."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 import pytest

@@ -1,7 +1,5 @@
 """Each command takes effect once, despite loss, refusal, duplication, cancellation or delay."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Linearizable reads: one round for many, never a round that began before the read."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

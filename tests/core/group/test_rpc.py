@@ -1,7 +1,5 @@
 """Requests between hosts get one response or one error by the deadline, whatever the peer does."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A subscriber is woken only by matching events, and adds no cost for other subscribers."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Runs scenarios in virtual time, where sleeps are instant and a deadlock raises an error."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from typing import Any, TypeVar

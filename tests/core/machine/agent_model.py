@@ -4,8 +4,6 @@ It shares no code with the machine. Everything is keyed by name and found by a f
 agent dies, everything that refers to it is removed.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.core.machine.model import Model

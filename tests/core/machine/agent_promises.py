@@ -3,8 +3,6 @@
 Each function raises AssertionError if its invariant is violated.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from quorate.core.machine import commands as c

@@ -2,8 +2,6 @@
 agents.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.core.machine import commands as c

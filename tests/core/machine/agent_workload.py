@@ -4,8 +4,6 @@ Commands depend only on the given random generator and the machine's current sta
 the current epoch.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

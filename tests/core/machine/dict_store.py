@@ -1,7 +1,5 @@
 """A simple in-memory store with the same behaviour as the real one, for tests and the simulator."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from itertools import accumulate
 

@@ -3,8 +3,6 @@
 A `MachineHarness` is one machine and the log that it has applied. Nothing here asserts.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.core.machine import commands

@@ -4,8 +4,6 @@ It shares the transitions of `JobRow` with the state machine, and nothing else. 
 between keys: it checks the machine's choices.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.core.machine.jobs import job_commands as jc

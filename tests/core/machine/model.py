@@ -4,8 +4,6 @@ It shares only the shapes of commands with the machine. Leases are found by a fu
 no indexes, counters or encodings.
 """
 
-from __future__ import annotations
-
 import operator
 from copy import deepcopy
 from fractions import Fraction

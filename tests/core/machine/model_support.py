@@ -1,7 +1,5 @@
 """Code that is shared by `test_model.py` and related tests."""
 
-from __future__ import annotations
-
 from random import Random
 
 from quorate.core.machine.machine import Machine

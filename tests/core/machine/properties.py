@@ -4,8 +4,6 @@ check mutants.
 If its invariant is violated, a function raises AssertionError or the machine's own exception.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Code that is shared by the tests of this folder."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

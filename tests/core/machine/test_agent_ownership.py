@@ -1,7 +1,5 @@
 """Owners, links and monitors: which agents end together, which are notified, and termination."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

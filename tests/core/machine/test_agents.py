@@ -1,7 +1,5 @@
 """Agents in the state machine: names, placement, and fencing of earlier epochs."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.core.errors import LimitExceeded, NameTaken, StillHeld, UsageError

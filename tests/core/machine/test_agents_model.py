@@ -1,7 +1,5 @@
 """Agents in the machine against a naive model: same results, same state, same notifications."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hypothesis import given, settings

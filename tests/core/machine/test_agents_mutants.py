@@ -1,7 +1,5 @@
 """The machine keeps the invariants of agents, and each injected bug violates one of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any

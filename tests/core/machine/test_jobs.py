@@ -1,7 +1,5 @@
 """The job commands: order and fairness, waiting lists, bounded work, and malformed commands."""
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import count
 from typing import Any

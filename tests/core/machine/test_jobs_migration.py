@@ -1,7 +1,5 @@
 """Jobs that earlier releases stored as keys move to the table `jobs` while their queue works."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Generated job commands against a reference, and against a twin that restarts and is read."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -2,8 +2,6 @@
 proposed.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from quorate.core.machine import commands as c

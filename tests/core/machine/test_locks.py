@@ -1,7 +1,5 @@
 """Scenarios for leases, locks and elections."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.core.errors import LeaseExpired, LockLost

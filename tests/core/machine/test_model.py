@@ -1,7 +1,5 @@
 """The machine against a naive model of it: same answers, same state, same counts."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """The invariants that hold for the real machine must catch each injected bug."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any

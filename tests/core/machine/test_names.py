@@ -1,7 +1,5 @@
 """Scenarios for the registry and for keys."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.core.errors import NameTaken, NotFound, Refused

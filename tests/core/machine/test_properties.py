@@ -1,7 +1,5 @@
 """The promises hold for the machine, over many seeds."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 

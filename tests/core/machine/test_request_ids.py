@@ -2,8 +2,6 @@
 restarts. Injected bugs that break this are detected.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Sessions: one effect and one answer per (session, sequence), within bounds."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.core.errors import OutcomeUnknown, Overloaded, SessionExpired

@@ -1,7 +1,5 @@
 """Stamped records: along the writes of a key stamps only grow, and a delete leaves its stamp."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

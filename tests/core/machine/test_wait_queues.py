@@ -1,7 +1,5 @@
 """Long queues for locks and elections are the same on all hosts, at a constant cost per waiter."""
 
-from __future__ import annotations
-
 from random import Random
 
 from quorate.bench.guard.count import WorkCounter

@@ -3,8 +3,6 @@
 Commands depend only on the given random generator.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

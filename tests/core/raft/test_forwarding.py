@@ -1,7 +1,5 @@
 """Requests that are forwarded to the leader, and late responses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

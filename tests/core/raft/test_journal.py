@@ -1,7 +1,5 @@
 """The journal against a plain list, on a simulated disk that crashes at critical points."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import random

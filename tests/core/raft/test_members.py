@@ -1,7 +1,5 @@
 """Membership changes as values: what is refused, and why."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.core.errors import InvariantBroken, MembershipRefused

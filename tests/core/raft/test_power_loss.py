@@ -5,8 +5,6 @@ The images come from `tests/core/storage/crash_images.py`: what the order of LMD
 disk to keep of one commit.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A follower as the leader sees it: probing, pipelining, and answers that come late."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

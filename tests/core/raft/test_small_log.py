@@ -3,8 +3,6 @@
 The tests use LMDB, because LMDB decides when the space that a transaction frees can be reused.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -14,8 +14,6 @@ possibly torn at sector boundaries. After step 2, it has all the data and either
 meta page. A commit is acknowledged after step 3, when only the new file is possible.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

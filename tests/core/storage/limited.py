@@ -4,8 +4,6 @@ permanent.
 `python -m tests.core.storage.limited STORY FOLDER` prints what the store reported.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 import sys

@@ -1,7 +1,5 @@
 """Hosts that make, send, receive and install snapshots, over files and over memory."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A small driver for both storage engines, so that one scenario can run on either."""
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections import deque

@@ -1,7 +1,5 @@
 """The permissions, syncs and failures of an atomic write."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

@@ -2,8 +2,6 @@
 a mix.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Damage anywhere in a data file: a read gives the stored value or raises, and no copy is made."""
 
-from __future__ import annotations
-
 import os
 import random
 import struct

@@ -1,7 +1,5 @@
 """The contract of every storage engine, tested on LMDB, redo files and the memory model."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 

@@ -2,8 +2,6 @@
 corruption, and no error advises discarding an intact folder.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """After kill -9 during commits, acknowledged data is intact and the folder is unlocked."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

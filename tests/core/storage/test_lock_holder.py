@@ -1,7 +1,5 @@
 """The error for a locked folder names the holder and says what to do."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

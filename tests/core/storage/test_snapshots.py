@@ -1,7 +1,5 @@
 """Snapshot transfers are resumed, verified, and installed atomically."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Iterator

@@ -2,8 +2,6 @@
 or none.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from bisect import bisect_left

@@ -1,7 +1,5 @@
 """Sorted names, compared with a plain sorted list."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

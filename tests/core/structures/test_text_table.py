@@ -1,7 +1,5 @@
 """The layout of text tables."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.core.structures.text_table import table_lines

@@ -1,7 +1,5 @@
 """An attribute of an exception that a remote caller cannot see is reported once."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.hosts.user_code import remote_errors

@@ -3,8 +3,6 @@
 `VALUES` draws small values with edge cases of nesting, signs, offsets, digits and keys.
 """
 
-from __future__ import annotations
-
 import datetime as dt
 from decimal import Decimal
 from typing import Any, cast

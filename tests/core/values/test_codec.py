@@ -1,7 +1,5 @@
 """The codec round-trips valid values, and refuses invalid input with a reason."""
 
-from __future__ import annotations
-
 import datetime as dt
 from decimal import Decimal
 from enum import IntEnum

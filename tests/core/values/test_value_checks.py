@@ -1,7 +1,5 @@
 """The codec accepts only values that round-trip, and refuses the others with a reason."""
 
-from __future__ import annotations
-
 import datetime as dt
 from collections import Counter, OrderedDict, defaultdict
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Small clusters of meshes on loopback, for the tests of the wire; nothing here asserts."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable

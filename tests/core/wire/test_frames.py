@@ -1,7 +1,5 @@
 """Frames give the same events however the stream is split, and invalid frames are refused."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """Handshake transcripts: the good one, and one for every refusal. Two pure machines, no sockets."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -5,8 +5,6 @@ mesh. Nothing may crash, no hook may hear a stranger, memory stays bounded, and 
 another peer keeps flowing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import struct

@@ -1,7 +1,5 @@
 """Meshes over real sockets on loopback: connecting, sending, disconnecting and reconnecting."""
 
-from __future__ import annotations
-
 import errno
 import math
 import socket

@@ -1,7 +1,5 @@
 """Links that are lost, partitioned in one direction, redirected, claimed twice, and reconnected."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

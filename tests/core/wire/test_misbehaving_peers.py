@@ -1,7 +1,5 @@
 """Peers that know the secret and then misbehave: cut off, bounded, and no harm to others."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from typing import Any

@@ -1,7 +1,5 @@
 """Positive controls: each test removes one guarantee, and the matching scenario must fail."""
 
-from __future__ import annotations
-
 import inspect
 import socket
 from collections.abc import Callable

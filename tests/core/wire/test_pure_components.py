@@ -1,7 +1,5 @@
 """The small pure components: addresses, round trips and duplicate hosts."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.core.errors import ConfigError

@@ -1,7 +1,5 @@
 """Certificates are renewed in their files while the hosts run."""
 
-from __future__ import annotations
-
 import datetime as dt
 import shutil
 from pathlib import Path

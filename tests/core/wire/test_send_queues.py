@@ -1,7 +1,5 @@
 """Lanes: urgent first, order inside a lane, bounded in bytes."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.core.errors import ConfigError, LimitExceeded

@@ -1,7 +1,5 @@
 """Mutual TLS: a certificate of the cluster's authority with the right name, or nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from pathlib import Path

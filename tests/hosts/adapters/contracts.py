@@ -1,7 +1,5 @@
 """What the session and the store must do, on whichever hosts or clients they are given."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import Any

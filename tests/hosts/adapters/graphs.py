@@ -1,7 +1,5 @@
 """Graphs and checks that the LangGraph tests share."""
 
-from __future__ import annotations
-
 import operator
 import os
 from typing import Annotated, TypedDict

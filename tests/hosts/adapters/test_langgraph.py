@@ -1,7 +1,5 @@
 """The LangGraph checkpointer and store, on hosts in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Random histories on a saver with a low `keep` agree with LangGraph's in-memory saver."""
 
-from __future__ import annotations
-
 import ast
 import operator
 import os

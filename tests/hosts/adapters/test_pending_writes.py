@@ -1,7 +1,5 @@
 """A task's writes share the transaction of the next checkpoint, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

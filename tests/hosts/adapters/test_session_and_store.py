@@ -1,7 +1,5 @@
 """The session of the OpenAI Agents SDK and the store of py-key-value, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import sys

@@ -3,8 +3,6 @@
 Tests that inject faults start their own cluster with the helpers here.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from typing import Any

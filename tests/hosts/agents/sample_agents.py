@@ -1,7 +1,5 @@
 """Agent classes for the tests."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Blocking methods run in a named, bounded thread pool, never on the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

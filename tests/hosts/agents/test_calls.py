@@ -1,7 +1,5 @@
 """Messages are answered, ordered and bounded, and each has an explicit outcome."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Calls that are cancelled with their caller are rolled back and reported, as are nested calls."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Mistakes in an agent class are reported when the class is registered."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

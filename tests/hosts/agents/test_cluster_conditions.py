@@ -1,7 +1,5 @@
 """Child runs, job order, pauses and links hold in any cluster, on slow disks and under overload."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import suppress

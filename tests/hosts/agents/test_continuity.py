@@ -1,7 +1,5 @@
 """Calls keep being answered around a self-stop, a move and a cycle of asks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -2,8 +2,6 @@
 that are only waiting for a slow call get none.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

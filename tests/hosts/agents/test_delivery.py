@@ -1,7 +1,5 @@
 """Guaranteed delivery: at least once, and exactly once."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

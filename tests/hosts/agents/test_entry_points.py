@@ -2,8 +2,6 @@
 call. Values are drawn from a seed.
 """
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Envelopes from peers are validated before use."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

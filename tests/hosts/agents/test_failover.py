@@ -1,7 +1,5 @@
 """Agents fail over when their hosts die, pause or are partitioned."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -2,8 +2,6 @@
 waits for a dropped message.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

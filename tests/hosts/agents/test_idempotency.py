@@ -1,7 +1,5 @@
 """Starting, changing and stopping agents is idempotent under one request ID, across hosts."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate import NameTaken

@@ -1,7 +1,5 @@
 """Agents that ignore cancellation do not delay their host's shutdown past the drain's limit."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

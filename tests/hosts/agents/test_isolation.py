@@ -2,8 +2,6 @@
 exception in a method ends only that turn.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """The state table of an agent's lifecycle."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.core.errors import InvariantBroken

@@ -1,7 +1,5 @@
 """Agents keep answering on the minority side, whatever its hosts hear of the majority."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

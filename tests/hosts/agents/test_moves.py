@@ -1,7 +1,5 @@
 """While an agent moves, calls from all hosts are handled once and in order."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

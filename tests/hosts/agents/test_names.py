@@ -1,7 +1,5 @@
 """Validation of agent names."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.core.errors import LimitExceeded, UsageError

@@ -1,7 +1,5 @@
 """No error says `not_applied` after an attempt or a part of its call may have been applied."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Only large messages to distant hosts are compressed."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

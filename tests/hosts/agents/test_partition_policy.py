@@ -1,7 +1,5 @@
 """How agents behave on the minority side of a network partition."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

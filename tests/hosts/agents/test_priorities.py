@@ -1,7 +1,5 @@
 """Mailbox priorities determine the order of messages without starving any."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Once one host has acknowledged a change, awaited reads on every other host see it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

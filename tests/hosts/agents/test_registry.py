@@ -1,7 +1,5 @@
 """Names: started, found, listed, watched, reused."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import permutations
 

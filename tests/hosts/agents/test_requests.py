@@ -1,7 +1,5 @@
 """A request with an ID is handled once, whatever happens to its caller, link or agent."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The order of messages to an agent on another host."""
 
-from __future__ import annotations
-
 from quorate.hosts.agents.messaging.send_order import HeldMessages, Route
 from quorate.hosts.agents.model.message import Message
 

@@ -1,7 +1,5 @@
 """A single host from the public test fixture has the same semantics as a cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.core.errors import AgentError, AgentNotFound, ClusterAtCapacity

@@ -1,7 +1,5 @@
 """Streams deliver each item once and in order, apply backpressure, and close with their reader."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import itertools

@@ -1,7 +1,5 @@
 """Turns are atomic."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.core.errors import AgentError, OutcomeUnknown, Timeout, UsageError

@@ -1,7 +1,5 @@
 """Every route of a call, a job or a step keeps unset fields and the order of dicts."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """A name is always a single path segment, so a command affects only what it names."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

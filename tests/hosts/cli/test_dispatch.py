@@ -1,7 +1,5 @@
 """Every command that queries a host: its text output, JSON output and exit code."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`quorate check`: a verdict on a file, without any host; the exit code says which."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

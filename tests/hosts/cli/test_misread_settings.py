@@ -1,7 +1,5 @@
 """Misplaced settings, shell syntax and stray secrets work as meant or are refused, without echo."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

@@ -1,8 +1,6 @@
 """`quorate host`: options and the settings file become one set of values, and mistakes are
 named."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

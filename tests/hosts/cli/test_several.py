@@ -1,7 +1,5 @@
 """Commands skip dead hosts, never apply a change twice, and import little."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys

@@ -1,7 +1,5 @@
 """Every command reads `-` and piped input in the same way, and never drops it silently."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

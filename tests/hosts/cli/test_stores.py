@@ -1,7 +1,5 @@
 """`quorate store` and `quorate partition`: what they print and what they ask for."""
 
-from __future__ import annotations
-
 import json
 import re
 from base64 import urlsafe_b64encode

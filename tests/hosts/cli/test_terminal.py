@@ -1,7 +1,5 @@
 """Keys, names and values cannot send control sequences to the user's terminal."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

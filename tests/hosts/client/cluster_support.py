@@ -1,7 +1,5 @@
 """Real hosts with admin ports, their agents, and a proxy that can stall connections."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """Code that is shared by `test_rolling_restart.py` and related tests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

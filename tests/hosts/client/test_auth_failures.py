@@ -1,7 +1,5 @@
 """A running client whose token or certificate is refused warns, and raises if that lasts."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

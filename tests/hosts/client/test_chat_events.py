@@ -1,7 +1,5 @@
 """The events of a chat through a client and over HTTP."""
 
-from __future__ import annotations
-
 import aiohttp
 import pytest
 

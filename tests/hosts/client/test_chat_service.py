@@ -1,7 +1,5 @@
 """Runs `examples/chat_service.py` unchanged, in its own process, against three hosts."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import sys

@@ -1,7 +1,5 @@
 """A client whose host dies, falls silent or is cut off; and a host whose client is gone."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

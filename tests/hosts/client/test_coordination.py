@@ -1,7 +1,5 @@
 """Limits, breakers, semaphores, barriers and ranges, through a client."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

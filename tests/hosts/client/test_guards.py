@@ -1,7 +1,5 @@
 """Client authentication, permissions and limits, and malformed frames."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -3,8 +3,6 @@
 The rules are checked in virtual time. The tests with real sockets wait for events, not for times.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Hosts and clients share one implementation: each scenario here runs on both."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import AsyncIterator

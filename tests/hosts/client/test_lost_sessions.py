@@ -1,7 +1,5 @@
 """A client's session learns that its writes were lost, once."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate import SessionLost

@@ -1,7 +1,5 @@
 """A client's session block ends when its linked agent dies."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

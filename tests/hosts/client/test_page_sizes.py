@@ -1,7 +1,5 @@
 """Pages are limited by bytes as well as by rows, and no row is lost at a page boundary."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from functools import partial

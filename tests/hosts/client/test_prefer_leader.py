@@ -1,7 +1,5 @@
 """A client with `prefer_leader=True` moves to the leader, and no call notices."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Reverse ranges and `get_many`, compared with a dict, through every transport."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """A host that stops in order, leaves or is removed causes no errors for its clients."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Any

@@ -1,7 +1,5 @@
 """A client keeps the unset fields of models and the order of dicts."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.core.values.typed.test_details import Query

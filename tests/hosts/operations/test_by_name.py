@@ -1,7 +1,5 @@
 """Hosts and clients call operations by name, with the checks that HTTP applies."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

@@ -1,7 +1,5 @@
 """The operations on members and stores work from a client and from the command line."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """An operation with a condition acts only on the state that its caller has seen."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 

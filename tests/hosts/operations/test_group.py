@@ -1,7 +1,5 @@
 """Keys, names, locks and leases, through calls by name and through their commands."""
 
-from __future__ import annotations
-
 import pytest
 
 import quorate

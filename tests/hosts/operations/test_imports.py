@@ -1,7 +1,5 @@
 """Commands start quickly: parsing one loads only its own resource, and nothing slow."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """The lists of clients, workers, lock holders and guards, through real clients."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """The operations for keys, bulk puts, purging and deleting, by name and from the command line."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Runs with a key, through the command line and the HTTP API behind it."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

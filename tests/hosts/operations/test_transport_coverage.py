@@ -5,8 +5,6 @@ them. The lists here cover the other direction: methods of the Python API that a
 and so are missing from HTTP and from the command, and methods that a client refuses.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Runs of durable methods: steps that are never done twice, whatever happens to their hosts."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Agents whose methods consist of steps, and their external side effects."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from dataclasses import dataclass

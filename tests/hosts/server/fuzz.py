@@ -8,8 +8,6 @@ address. schemathesis has its own environment because in ours every pytest run w
 plugin.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets

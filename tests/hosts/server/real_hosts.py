@@ -1,7 +1,5 @@
 """Real hosts with an admin port, and ways to observe their methods or make them fail."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import pkgutil

@@ -1,7 +1,5 @@
 """Code that is shared by `test_request_ids.py` and related tests."""
 
-from __future__ import annotations
-
 from quorate import Agent, durable, receive
 
 

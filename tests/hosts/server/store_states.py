@@ -1,7 +1,5 @@
 """States of a host's stores for tests of the API and the command: conflicts and partitions."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Agents, hosts and leases over HTTP, and the same through the command: on a real host."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

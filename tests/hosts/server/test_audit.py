@@ -1,7 +1,5 @@
 """The log and the counters record who requested what, without revealing secrets."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

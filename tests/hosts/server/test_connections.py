@@ -1,7 +1,5 @@
 """The admin API's connection limit, and which connection is evicted when it is reached."""
 
-from __future__ import annotations
-
 import asyncio
 import resource
 from typing import Any

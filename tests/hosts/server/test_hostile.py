@@ -1,7 +1,5 @@
 """Malformed requests are refused without a server error, and the next client is still served."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

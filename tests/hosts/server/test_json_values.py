@@ -1,7 +1,5 @@
 """Values round-trip through JSON, and unsupported values are refused with a reason."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The key-value resource: read, write, compare, list."""
 
-from __future__ import annotations
-
 import aiohttp
 import pytest
 

@@ -1,7 +1,5 @@
 """Authentication, deadlines and error responses of the admin API."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import time

@@ -1,7 +1,5 @@
 """The OpenAPI document is accurate: each operation is called on a real host and validated."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

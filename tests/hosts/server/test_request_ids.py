@@ -1,7 +1,5 @@
 """`Idempotency-Key` and `--request-id`, from the request to the answer of a real host."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

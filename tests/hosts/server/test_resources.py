@@ -1,7 +1,5 @@
 """Cluster, members, names, locks, snapshots, probes and metrics."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import aiohttp

@@ -1,7 +1,5 @@
 """What a host answers over HTTP before it has caught up."""
 
-from __future__ import annotations
-
 import asyncio
 
 import aiohttp

@@ -1,7 +1,5 @@
 """An `Idempotency-Key` that is used for a different request gets status 422."""
 
-from __future__ import annotations
-
 import asyncio
 
 import aiohttp

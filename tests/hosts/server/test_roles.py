@@ -1,7 +1,5 @@
 """A token has exactly the permissions of its role, over HTTP and through a client."""
 
-from __future__ import annotations
-
 import re
 from fnmatch import fnmatch
 from typing import Any

@@ -1,7 +1,5 @@
 """A host that knows a workflow refuses invalid arguments at once, through every interface."""
 
-from __future__ import annotations
-
 import aiohttp
 import pydantic
 import pytest

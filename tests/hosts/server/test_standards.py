@@ -2,8 +2,6 @@
 lists.
 """
 
-from __future__ import annotations
-
 import gzip
 import zlib
 from collections.abc import AsyncIterator

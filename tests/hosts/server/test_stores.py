@@ -1,7 +1,5 @@
 """Stores over HTTP: levels, receipts, sessions, conflicts, partitions and heals."""
 
-from __future__ import annotations
-
 from base64 import urlsafe_b64decode
 from unittest.mock import AsyncMock, Mock
 

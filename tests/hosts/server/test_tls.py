@@ -1,7 +1,5 @@
 """The admin API over HTTPS, and the CLI as its client."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A watch over HTTP: in order, resumable to the event, never a silent gap."""
 
-from __future__ import annotations
-
 import asyncio
 
 import aiohttp

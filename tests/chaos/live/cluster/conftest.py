@@ -1,7 +1,5 @@
 """Provides the Toxiproxy binary to every test here."""
 
-from __future__ import annotations
-
 from tests.chaos_server import toxiproxy_binary
 
 __all__ = ["toxiproxy_binary"]

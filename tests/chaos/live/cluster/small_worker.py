@@ -1,7 +1,5 @@
 """A worker without a host, which reports ready and answers commands. It takes a host's argument."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

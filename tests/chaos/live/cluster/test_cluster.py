@@ -1,7 +1,5 @@
 """A cluster of minimal workers: the settings that they receive, and their cleanup."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Awaitable, Callable

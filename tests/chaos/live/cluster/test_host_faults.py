@@ -1,7 +1,5 @@
 """Faults inside an in-process host take effect, are counted, and heal."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Links through a real Toxiproxy: each condition, by what a stream through it then does."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Ports for hosts on one machine: free, below the kernel's own, and given to one process only."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

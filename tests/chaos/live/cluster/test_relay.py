@@ -1,7 +1,5 @@
 """A partitioned link is silent, and data sent during the partition arrives after the heal."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

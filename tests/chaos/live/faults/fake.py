@@ -4,8 +4,6 @@ Counters advance on working links and stop on partitioned ones. Hosts that are d
 not visible.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from random import Random

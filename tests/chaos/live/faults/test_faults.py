@@ -2,8 +2,6 @@
 reported as such.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A nemesis on a fake cluster always heals its faults, and reports what it did."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Plans from names, drawn from a seed."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """The arguments of `quorate chaos`."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The files that a chaos run writes."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Faults that a test injects by hand become the events that the report reads."""
 
-from __future__ import annotations
-
 import contextvars
 from itertools import count, permutations
 

@@ -1,7 +1,5 @@
 """Invariant checks on the internal state that hosts report."""
 
-from __future__ import annotations
-
 from quorate.chaos.live.runner.raft_invariants import RaftInvariants
 
 

@@ -1,7 +1,5 @@
 """The suite's matrix, with fake runs."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """Only the verdict `held` is a pass, and a run that proves nothing is invalid."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Provides the Toxiproxy binary, and a service behind a proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -2,8 +2,6 @@
 says so.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The server and its API, tried on a real Toxiproxy: every call, every toxic, a hung server."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Awaitable, Callable

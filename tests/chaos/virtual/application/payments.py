@@ -3,8 +3,6 @@
 `test_run_bugs.py` runs this file with pytest.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 

@@ -1,7 +1,5 @@
 """Runs a user's tests in a pytest process of their own."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 `test_thresholds.py` runs this file. Each test follows the guide, and has a correct variant.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import suppress

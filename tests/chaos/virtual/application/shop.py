@@ -3,8 +3,6 @@
 `test_five_bugs.py` runs this file with pytest. Each bug is one branch on `world.bug`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections import Counter

@@ -1,7 +1,5 @@
 """A virtual test injects faults with the methods of a chaos test."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """The plain marker finds five typical bugs within 20 seeds, and passes the correct application."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a test in virtual time is told: that it is invalid, or how to replay its failure."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

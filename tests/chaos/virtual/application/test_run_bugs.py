@@ -1,7 +1,5 @@
 """Most seeds find the typical bugs of short runs, wherever the agent was started."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which events of the hosts count as a failover, and as a lost name or election."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

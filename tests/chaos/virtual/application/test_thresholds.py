@@ -1,7 +1,5 @@
 """The groups `leases`, `unloads` and `deploys`, deploys by a test, and what a test reports."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections import Counter

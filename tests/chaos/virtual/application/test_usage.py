@@ -1,7 +1,5 @@
 """Ordinary ways to write a test in virtual time work, and ordinary mistakes get a clear error."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import suppress

@@ -3,8 +3,6 @@ no sockets, no threads. Nothing here asserts.
 """
 
 # pyright: basic
-from __future__ import annotations
-
 import logging
 import random
 from collections import defaultdict, deque

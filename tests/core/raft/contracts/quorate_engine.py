@@ -4,8 +4,6 @@ There is a virtual clock, a message queue per directed link, and in-memory disks
 asserts.
 """
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict, deque
 from pathlib import Path

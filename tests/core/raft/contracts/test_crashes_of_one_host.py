@@ -5,8 +5,6 @@ One host, alone in its group, so that its own disk is all that stands behind an 
 It is killed at a random moment of writing, flushing and compacting, and goes on from the image.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from collections import Counter

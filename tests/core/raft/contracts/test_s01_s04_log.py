@@ -1,8 +1,6 @@
 """S1 to S4: what moves the commit index, what truncates, what counts as acknowledged, who is a
 member."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.core.raft.contracts.base import PySyncObjCluster, virtual_time

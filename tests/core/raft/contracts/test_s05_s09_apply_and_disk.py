@@ -2,8 +2,6 @@
 journal without a snapshot, calls that never end.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections import Counter
 from collections.abc import Callable

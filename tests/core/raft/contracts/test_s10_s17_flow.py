@@ -1,7 +1,5 @@
 """S10, S11, S15, S16, S17: failed snapshots, deposed leaders, versions, floods and livelock."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -2,8 +2,6 @@
 framing, and a writer that forgets what did not fit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pickle  # tidy-ok: the attack on the base is a pickle

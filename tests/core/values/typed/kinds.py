@@ -1,7 +1,5 @@
 """The classes that the tests send. They use only what the release c28c9a2 can import."""
 
-from __future__ import annotations
-
 import enum
 import itertools
 from collections.abc import Sequence

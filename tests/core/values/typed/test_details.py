@@ -1,7 +1,5 @@
 """Dicts in objects keep their order and models their unset fields, and equal values still match."""
 
-from __future__ import annotations
-
 import cProfile
 import dataclasses
 import pstats

@@ -1,7 +1,5 @@
 """Names that do not exist at run time, `*args`, `**kwargs` and generic classes."""
 
-from __future__ import annotations
-
 import functools
 from dataclasses import dataclass
 from decimal import Decimal as Number

@@ -1,7 +1,5 @@
 """The actions that result from an agent's health checks."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

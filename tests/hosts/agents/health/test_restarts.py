@@ -1,7 +1,5 @@
 """Agents that fail, hang or grow, with real bindings and turns in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from itertools import pairwise

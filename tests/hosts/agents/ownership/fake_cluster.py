@@ -1,7 +1,5 @@
 """Agents with ownership, on a fake group in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

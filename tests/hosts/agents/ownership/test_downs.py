@@ -1,7 +1,5 @@
 """Links and monitors: which agents stop together, and which are notified, exactly once."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """With `link=True`, an agent's death ends its owner's block, and nothing else does."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

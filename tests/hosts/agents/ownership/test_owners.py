@@ -1,7 +1,5 @@
 """An agent stops with its last owner, within a time bound and with a reason."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

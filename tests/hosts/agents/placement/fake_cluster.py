@@ -3,8 +3,6 @@
 Records and bindings are real, but the agents never run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Hosts and demands as plain values, and the invariants of every placement decision."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

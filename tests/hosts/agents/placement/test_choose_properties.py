@@ -1,7 +1,5 @@
 """Invariants of every placement decision, for arbitrary hosts and agents."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

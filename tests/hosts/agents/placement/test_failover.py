@@ -1,7 +1,5 @@
 """Agents whose host is gone get another one. Without capacity, a start waits or is refused."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.core.errors import ClusterAtCapacity

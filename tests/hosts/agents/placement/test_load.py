@@ -1,7 +1,5 @@
 """Host load is measured, smoothed and published, and expires without updates."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """One host's count of placements, both applied and pending."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.core.errors import ClusterAtCapacity

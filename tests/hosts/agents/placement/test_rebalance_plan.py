@@ -1,7 +1,5 @@
 """Rebalancing moves few agents, only improves the balance, and terminates."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import example, given, settings

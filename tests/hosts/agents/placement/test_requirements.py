@@ -1,7 +1,5 @@
 """The arguments of `start`: mistakes are reported at once, and plain values round-trip."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

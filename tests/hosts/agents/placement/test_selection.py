@@ -2,8 +2,6 @@
 eligible.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.core.errors import ClusterAtCapacity

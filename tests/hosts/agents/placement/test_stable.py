@@ -1,7 +1,5 @@
 """Placement is the same in every process and version, whatever Python's hash seed."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

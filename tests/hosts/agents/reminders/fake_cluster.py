@@ -5,8 +5,6 @@ their writes with the real fenced command. The scenario controls how long each h
 lease valid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """When a reminder is due, in specific cases and over many periods."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

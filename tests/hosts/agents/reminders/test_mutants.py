@@ -1,7 +1,5 @@
 """Each injected bug fails a scenario that passes without it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reminders, with real bindings and turns in virtual time."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

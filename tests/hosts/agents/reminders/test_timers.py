@@ -1,7 +1,5 @@
 """Timers run as separate turns, for as long as the agent is in this host's memory."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Code that is shared by `test_commit.py` and related tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A shared three-host cluster in virtual time, for tests that inject no faults."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

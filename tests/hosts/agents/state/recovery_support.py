@@ -1,7 +1,5 @@
 """Code that is shared by `test_recovery.py` and related tests."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

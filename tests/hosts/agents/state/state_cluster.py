@@ -2,8 +2,6 @@
 stubs. Bindings, leases and commits go through the real group.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from contextlib import asynccontextmanager

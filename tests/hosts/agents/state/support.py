@@ -1,7 +1,5 @@
 """Code that is shared by the tests of this folder."""
 
-from __future__ import annotations
-
 from quorate.hosts.agents.state.keys import NAMESPACE
 from tests.hosts.agents.state.commit_support import both, shown
 from tests.hosts.agents.state.state_cluster import Agent, Place, StateCluster, until

@@ -1,7 +1,5 @@
 """An agent's caches: computed once, scoped, out of date when the agent's state changes."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

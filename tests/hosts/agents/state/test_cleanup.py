@@ -1,7 +1,5 @@
 """A dead agent's state is deleted everywhere, whichever hosts clean up and however often."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A turn commits atomically, even if it is refused, crashes midway, or has an unknown outcome."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An agent's logs: appended by turns, read in one order, rebuilt anywhere."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

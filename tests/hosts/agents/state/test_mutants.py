@@ -1,7 +1,5 @@
 """Each injected bug fails its scenario."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine
 from typing import Any
 

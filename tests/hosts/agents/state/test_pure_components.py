@@ -1,7 +1,5 @@
 """The pure components: scopes, marks, drafts, usage and memory."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -2,8 +2,6 @@
 responses.
 """
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 from typing import Any

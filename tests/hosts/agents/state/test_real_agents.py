@@ -1,7 +1,5 @@
 """Real agents: what their methods keep, through errors, moves, passivation, failover and death."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An agent whose host died continues elsewhere, with all the state that reached another member."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.chaos.virtual.cluster import VirtualCluster

@@ -1,7 +1,5 @@
 """A member returns the agent state that the requester lacks, including that of a large set."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """An agent keeps committing, atomically, while all other owners of its state are down."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A turn whose outcome is `not_applied` leaves no write in the state."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """One turn: written, read in the turn, committed or rolled back."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from dataclasses import dataclass

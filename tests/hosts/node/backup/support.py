@@ -1,7 +1,5 @@
 """Code that is shared by the tests of this folder."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from quorate.consistency.replica.states import RegisterEntry, RegisterState

@@ -1,7 +1,5 @@
 """A backup is saved atomically: the file is complete, or the previous file remains."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

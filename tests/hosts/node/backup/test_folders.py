@@ -1,7 +1,5 @@
 """The folders of new hosts are created completely or not at all."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A backup file that lost, changed or gained anything is refused, with what is wrong and where."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

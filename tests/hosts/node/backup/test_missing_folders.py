@@ -1,7 +1,5 @@
 """A host does not replace a missing database with an empty one."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The manual's page about formats matches the code."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.consistency.store.tokens import VERSION as TOKEN_VERSION

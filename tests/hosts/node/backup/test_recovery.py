@@ -1,7 +1,5 @@
 """A survivor becomes a group of one and keeps its data, even from a suspected copy."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Data from a released cluster can be recovered from a survivor, and restored from a backup."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A cluster restored from a backup has the same readable contents as the original."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Hosts that change their address, listen on all interfaces, or know no peers yet."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Every line of the public API, on three real hosts."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """An `async def` test has its cluster on its own event loop, whichever plugin provides the loop."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Common mistakes of new users get an error that says what to do."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import AsyncGenerator

@@ -2,8 +2,6 @@
 remove the whole journal.
 """
 
-from __future__ import annotations
-
 import os
 from itertools import count
 from pathlib import Path

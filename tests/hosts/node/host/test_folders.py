@@ -1,7 +1,5 @@
 """How a group treats hosts whose data folders are lost, outdated or wrong."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

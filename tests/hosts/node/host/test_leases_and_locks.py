@@ -1,7 +1,5 @@
 """Leases, locks and elections on three real hosts."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The lifecycle of hosts: alone, killed, removed, replaced, broken, or on the wrong folder."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

@@ -1,7 +1,5 @@
 """A host that is called from another event loop, or a thread: it works, or nothing happened."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterator

@@ -1,7 +1,5 @@
 """Lists of keys: a page when awaited, every row when iterated, and a coroutine to asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

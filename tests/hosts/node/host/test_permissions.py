@@ -1,7 +1,5 @@
 """Only its owner can access a host's folder, whatever the umask or the earlier permissions."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

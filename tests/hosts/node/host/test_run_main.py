@@ -1,7 +1,5 @@
 """`quorate.run(main())` is `asyncio.run`, and stops the hosts that `main` leaves running."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from pathlib import Path

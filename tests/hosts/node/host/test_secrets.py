@@ -1,7 +1,5 @@
 """A host's secrets never appear in the strings that describe it."""
 
-from __future__ import annotations
-
 import gc
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A small `log_map_bytes_max` slows writes but never stops them: entries are removed in time."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

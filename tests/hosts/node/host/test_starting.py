@@ -1,7 +1,5 @@
 """A call with time to wait waits for a host that is starting, but not for one that is cut off."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

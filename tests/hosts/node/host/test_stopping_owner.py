@@ -1,7 +1,5 @@
 """An owner that stops gracefully leaves no forwarded update of a store without an answer."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,8 +1,6 @@
 """What a heal reports: every key that was changed on both sides, how it was resolved, and no
 other."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """A host's view of its links reflects only lasting changes."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.hosts.api.partition_view import Links, PartitionEvent, PartitionView
