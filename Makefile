@@ -121,8 +121,8 @@ soak-matrix: $(READY) ## every chaos workload under every fault
 soak-load: $(READY) ## fuzz the HTTP API, kill hosts under 500 runs, and look for leaks
 	$(PY) -m quorate chaos install-toxiproxy
 	$(PY) -m tests.hosts.server.fuzz
-	$(PY) -m quorate.chaos.live.runner.storm
-	$(PY) -m quorate.chaos.virtual.endurance --minutes 60
+	$(PY) -m quorate.chaos.selftest.storm
+	$(PY) -m quorate.chaos.selftest.endurance --minutes 60
 	$(PY) -m tests.live.churn --minutes 20
 
 bench: $(READY) ## benchmark quorate against similar systems

@@ -4,8 +4,8 @@ from collections.abc import Callable
 from functools import partial
 
 from quorate.chaos.application.call_observer import Call
+from quorate.chaos.selftest.subjects.routine.workload import Ledger
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.chaos.virtual.routine.workload import Ledger
 from quorate.core.coordination.leases import REVOKED, STOPPED, STOPPING
 from quorate.core.errors import BreakerOpen, LockLost, Overloaded, Stopped, Timeout, Unavailable
 from quorate.hosts.agents.activation.activation import Activation

@@ -10,10 +10,10 @@ from contextlib import closing
 from functools import partial
 from multiprocessing import get_context
 
-from quorate.chaos.mutants.catalogue import PROGRAM_MUTANTS
-from quorate.chaos.virtual.programs.checker import PROMISES
-from quorate.chaos.virtual.programs.generate import ADDED_FEATURES, CONCURRENCY, FEATURES
-from quorate.chaos.virtual.programs.simulation import (
+from quorate.chaos.selftest.mutants.catalogue import PROGRAM_MUTANTS
+from quorate.chaos.selftest.programs.checker import PROMISES
+from quorate.chaos.selftest.programs.generate import ADDED_FEATURES, CONCURRENCY, FEATURES
+from quorate.chaos.selftest.programs.simulation import (
     BATCH,
     CLUSTER_FEATURES,
     Options,

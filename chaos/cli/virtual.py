@@ -15,12 +15,12 @@ from dataclasses import asdict, replace
 from itertools import chain, count, islice
 from typing import Any
 
-from quorate.chaos.virtual.catalogue import MUTANTS, WORKLOAD, subject_of
+from quorate.chaos.selftest.catalogue import MUTANTS, WORKLOAD, subject_of
+from quorate.chaos.selftest.seeds import BatchOptions, SeedResult, known_seeds, run_seeds
+from quorate.chaos.selftest.subjects.mixed.configuration import MIXED, draw_configuration
 from quorate.chaos.virtual.coverage import REQUIRED, never_reached
-from quorate.chaos.virtual.mixed.configuration import MIXED, draw_configuration
 from quorate.chaos.virtual.options import SECONDS
 from quorate.chaos.virtual.run import Report
-from quorate.chaos.virtual.seeds import BatchOptions, SeedResult, known_seeds, run_seeds
 from quorate.chaos.virtual.shrink import reduce
 from quorate.chaos.virtual.world import HOST_IDS
 from quorate.core.errors import UsageError

@@ -51,7 +51,7 @@ def attach() -> None:
     """Patch `connect` and `Host` in this process. `import quorate` calls this in an experiment."""
     settings: dict[str, Any] = json.loads(os.environ[SETTINGS_VARIABLE])
     if settings["plant"]:
-        from quorate.chaos.mutants.catalogue import apply
+        from quorate.chaos.selftest.mutants.catalogue import apply
 
         apply(settings["plant"])
     _attach_clients(settings["admins"], Path(settings["connects"]))

@@ -128,7 +128,7 @@ async def run_live(
         UsageError: There is no such bug, or an agent class cannot be loaded.
     """
     if plant:
-        from quorate.chaos.mutants.catalogue import portable_mutant
+        from quorate.chaos.selftest.mutants.catalogue import portable_mutant
 
         portable_mutant(plant)
     options = options_for(experiment, folder, plant, report=report)

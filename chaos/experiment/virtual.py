@@ -20,10 +20,10 @@ from quorate.chaos.live.runner.options import RunResult
 from quorate.chaos.live.runner.progress import Echo, quiet
 from quorate.chaos.live.runner.runner import DOUBTS_MAX
 from quorate.chaos.live.runner.verdicts import Summary
-from quorate.chaos.mutants.catalogue import live_mutant, virtual_mutants
-from quorate.chaos.mutants.simulator_patches import FOLDER_BUGS
 from quorate.chaos.patches import changed
 from quorate.chaos.process.errors import LabError
+from quorate.chaos.selftest.mutants.catalogue import live_mutant, virtual_mutants
+from quorate.chaos.selftest.mutants.simulator_patches import FOLDER_BUGS
 from quorate.chaos.virtual import run as simulator
 from quorate.chaos.virtual.garbage import collected_once
 from quorate.chaos.virtual.loop import IncarnationLoop, where

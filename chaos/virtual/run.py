@@ -70,7 +70,7 @@ class Run:
     Example:
         ```python
         from quorate.chaos.virtual.draw import draw
-        from quorate.chaos.virtual.group.subject import GroupSubject
+        from quorate.chaos.selftest.subjects.group.subject import GroupSubject
         from quorate.chaos.virtual.run import Run
 
         report = Run(draw(7, ("group",)), [GroupSubject]).run()

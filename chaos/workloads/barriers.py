@@ -7,7 +7,7 @@ clients use a new barrier every second.
 from collections import defaultdict
 from typing import TYPE_CHECKING, ClassVar
 
-from quorate.chaos.virtual.coordination.checker import Wait, early
+from quorate.chaos.selftest.subjects.coordination.checker import Wait, early
 from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated

@@ -6,7 +6,7 @@ clock. The verdict is unknown if no limit was ever half used.
 
 from typing import TYPE_CHECKING, ClassVar
 
-from quorate.chaos.virtual.coordination.checker import Take, fullest, total
+from quorate.chaos.selftest.subjects.coordination.checker import Take, fullest, total
 from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated

@@ -80,7 +80,7 @@ class Worker:
 
 async def main(parts: dict[str, Any]) -> None:
     if parts["bug"]:
-        from quorate.chaos.mutants import catalogue
+        from quorate.chaos.selftest.mutants import catalogue
 
         catalogue.apply(parts["bug"])
     async with Host(**parts["host"]) as host:

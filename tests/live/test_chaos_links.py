@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.control import run as control
 from quorate.chaos.faults.partitions import Pair
 from quorate.chaos.live.cluster.cluster import LabCluster
 from quorate.chaos.live.cluster.links import Condition
@@ -19,6 +18,7 @@ from quorate.chaos.live.nemesis.nemesis import Nemesis
 from quorate.chaos.live.nemesis.schedule import FaultTiming, plan_of
 from quorate.chaos.live.runner.options import RunOptions
 from quorate.chaos.process.errors import LabError
+from quorate.chaos.selftest.controls.live import run as control
 from tests.chaos_server import toxiproxy_binary
 
 pytestmark = pytest.mark.processes

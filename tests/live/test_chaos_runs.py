@@ -22,7 +22,7 @@ from quorate import chaos
 from quorate.chaos.live.runner import verdicts
 from quorate.chaos.live.runner.folder import running_lab
 from quorate.chaos.live.runner.options import RunOptions
-from quorate.chaos.live.runner.storm import Storm
+from quorate.chaos.selftest.storm import Storm
 from quorate.consistency.check.jsonl import load
 
 PAIRS = [

@@ -11,7 +11,7 @@ from quorate.bench.cases import QUESTIONS
 from quorate.bench.systems import NAMES as SYSTEMS
 from quorate.chaos.cli import arguments as words_of_chaos
 from quorate.chaos.live.faults.catalogue import FAULTS
-from quorate.chaos.virtual.catalogue import SUBJECTS
+from quorate.chaos.selftest.catalogue import SUBJECTS
 from quorate.chaos.workloads.catalogue import WORKLOADS
 from quorate.consistency.check.model_names import MODELS
 from quorate.hosts.cli.parser import build

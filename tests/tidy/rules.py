@@ -132,11 +132,11 @@ SHELLS: dict[str, str] = {
     "core/calls/background_calls.py": "waits before it sends a refused call again",
     "core/calls/local_pages.py": "reads its rows in a later iteration, unless it is awaited",
     "core/calls/retry.py": "waits between attempts, and seeds the jitter of a program's own",
-    "chaos/virtual/seeds.py": "runs seeds on all cores and times them",
+    "chaos/selftest/seeds.py": "runs seeds on all cores and times them",
     "chaos/virtual/stdlib_patches.py": "redirects the clocks and randomness of programs under test",
-    "chaos/virtual/agents/actors.py": "agents of users, who may sleep in their turns",
-    "chaos/virtual/control/__main__.py": "the command: begins anew with fixed hashes",
-    "chaos/virtual/control/run.py": "seeds the global dice, which the unpatched engine rolls",
+    "chaos/selftest/subjects/agents/actors.py": "agents of users, who may sleep in their turns",
+    "chaos/selftest/controls/virtual/__main__.py": "the command: begins anew with fixed hashes",
+    "chaos/selftest/controls/virtual/run.py": "seeds the global dice, which the unpatched engine rolls",
     **{
         f"core/group/{name}.py": _CALLERS
         for name in (
@@ -223,10 +223,14 @@ DECIDERS: tuple[str, ...] = (
 """The modules of `hosts` that must be pure. The others may do I/O."""
 
 
-PURE = ("core/", "consistency/", "chaos/virtual/")
+ON_VIRTUAL_LOOPS = (
+    "chaos/virtual/",
+    *(f"chaos/selftest/{name}/" for name in ("subjects", "programs", "controls/virtual")),
+    *(f"chaos/selftest/{name}.py" for name in ("catalogue", "endurance", "seeds")),
+)
+"""Their coroutines run in virtual time, so asyncio does not count as I/O there."""
 
-ON_VIRTUAL_LOOPS = "chaos/virtual/"
-"""Its coroutines run in virtual time, so asyncio does not count as I/O there."""
+PURE = ("core/", "consistency/", *ON_VIRTUAL_LOOPS)
 
 
 def decides(path: str) -> bool:
@@ -272,7 +276,12 @@ def dotted(node: ast.expr) -> str:
 
 HOMES: dict[str, tuple[str, ...]] = {
     "pysyncobj": (
-        *("core/raft/pysyncobj_pin.py", "chaos/virtual/control/", "chaos/control/", "bench/"),
+        *(
+            "core/raft/pysyncobj_pin.py",
+            "chaos/selftest/controls/virtual/",
+            "chaos/selftest/controls/live/",
+            "bench/",
+        ),
         "tests/core/raft/contracts/",
     ),
     "lmdb": ("core/storage/", "bench/", "tests/core/storage/"),

@@ -220,7 +220,7 @@ async def main(
     """
     plant = settings.get("plant")
     if plant:
-        from quorate.chaos.mutants.catalogue import apply
+        from quorate.chaos.selftest.mutants.catalogue import apply
 
         apply(str(plant))
     try:

@@ -14,13 +14,13 @@ import pytest
 from quorate.chaos.experiment.model import Action, Expectation, Experiment, Operation
 from quorate.chaos.experiment.virtual import run_virtual
 from quorate.chaos.live.runner.options import RunResult
-from quorate.chaos.mutants import catalogue
-from quorate.chaos.mutants.simulator_patches import FOLDER_BUGS
 from quorate.chaos.report import recovery
 from quorate.chaos.report.run_data import read_folder
 from quorate.chaos.report.run_list import run_of
 from quorate.chaos.report.sections import who_section
 from quorate.chaos.report.time_buckets import grid
+from quorate.chaos.selftest.mutants import catalogue
+from quorate.chaos.selftest.mutants.simulator_patches import FOLDER_BUGS
 from quorate.hosts.node.datadir import folder as data_folder
 
 NAMES = ("east", "west", "north", "south", "centre")

@@ -1,7 +1,7 @@
 """Every injected bug for live chaos runs can be applied and fully removed, and a single host still
 starts and works with it.
 
-Chaos runs show that each bug is detected: see chaos/mutants/README.md.
+Chaos runs show that each bug is detected: see chaos/selftest/mutants/README.md.
 """
 
 import asyncio
@@ -14,16 +14,16 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.mutants import catalogue
-from quorate.chaos.mutants.catalogue import (
+from quorate.chaos.patches import changed
+from quorate.chaos.selftest.catalogue import SUBJECTS
+from quorate.chaos.selftest.mutants import catalogue
+from quorate.chaos.selftest.mutants.catalogue import (
     LIVE_MUTANTS,
     PROGRAM_MUTANTS,
     apply,
     live_mutant,
     virtual_mutants,
 )
-from quorate.chaos.patches import changed
-from quorate.chaos.virtual.catalogue import SUBJECTS
 from quorate.core.errors import UsageError
 from quorate.hosts.node.host import Host
 
@@ -90,7 +90,7 @@ def test_the_catalogue_is_complete() -> None:
 def test_a_live_worker_keeps_its_bug_and_does_not_import_the_simulator() -> None:
     program = """
 import gc, sys
-from quorate.chaos.mutants import catalogue, machine, probes
+from quorate.chaos.selftest.mutants import catalogue, machine, probes
 catalogue.apply("cas-does-not-compare")
 gc.collect()
 assert sys.modules["quorate.core.machine.machine"].KvSpace is machine.UnconditionalSwap

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from quorate.chaos.mutants.mutant import (
+from quorate.chaos.selftest.mutants.mutant import (
     Mutant,
 )
 from quorate.core.errors import Cancelled, Moved, NotCommitted, OutcomeUnknown

@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.virtual.agents.clients import agents_of
-from quorate.chaos.virtual.agents.history import AgentCall
-from quorate.chaos.virtual.agents.internals import engine_of
-from quorate.chaos.virtual.agents.subject import AgentsSubject
+from quorate.chaos.selftest.subjects.agents.clients import agents_of
+from quorate.chaos.selftest.subjects.agents.history import AgentCall
+from quorate.chaos.selftest.subjects.agents.internals import engine_of
+from quorate.chaos.selftest.subjects.agents.subject import AgentsSubject
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Nemesis
 from quorate.chaos.virtual.network import LinkProfile

@@ -7,9 +7,9 @@ bug, for moves.
 
 import pytest
 
-from quorate.chaos.mutants.catalogue import virtual_mutants
-from quorate.chaos.mutants.mutant import Mutant
-from quorate.chaos.virtual.agents.subject import AgentsSubject
+from quorate.chaos.selftest.mutants.catalogue import virtual_mutants
+from quorate.chaos.selftest.mutants.mutant import Mutant
+from quorate.chaos.selftest.subjects.agents.subject import AgentsSubject
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.run import Run
 

@@ -1,9 +1,9 @@
 """Seeded runs of agents on whole hosts in virtual time pass."""
 
-from quorate.chaos.virtual.agents.subject import AgentsSubject
+from quorate.chaos.selftest.seeds import BatchOptions
+from quorate.chaos.selftest.subjects.agents.subject import AgentsSubject
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.run import Report, Run
-from quorate.chaos.virtual.seeds import BatchOptions
 from tests.amounts import seed_batches
 
 BATCH = BatchOptions(("agents",))

@@ -5,9 +5,9 @@ import re
 
 import pytest
 
-from quorate.chaos.mutants.catalogue import virtual_mutants
-from quorate.chaos.virtual.attempts.configuration import ATTEMPTS, draw_options
-from quorate.chaos.virtual.seeds import BatchOptions
+from quorate.chaos.selftest.mutants.catalogue import virtual_mutants
+from quorate.chaos.selftest.seeds import BatchOptions
+from quorate.chaos.selftest.subjects.attempts.configuration import ATTEMPTS, draw_options
 
 MUTANTS = virtual_mutants("attempts")
 

@@ -6,9 +6,9 @@ import os
 
 import pytest
 
-from quorate.chaos.mutants.catalogue import virtual_mutants
-from quorate.chaos.mutants.mutant import Mutant
-from quorate.chaos.virtual.catalogue import SUBJECTS
+from quorate.chaos.selftest.catalogue import SUBJECTS
+from quorate.chaos.selftest.mutants.catalogue import virtual_mutants
+from quorate.chaos.selftest.mutants.mutant import Mutant
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.faults import USUAL
 from quorate.chaos.virtual.run import Run

@@ -2,14 +2,14 @@
 
 import pytest
 
-from quorate.chaos.mutants.catalogue import virtual_mutants
-from quorate.chaos.virtual.disasters.ledger import Ledger, Write
-from quorate.chaos.virtual.disasters.subject import DISASTERS
+from quorate.chaos.selftest.mutants.catalogue import virtual_mutants
+from quorate.chaos.selftest.seeds import BatchOptions
+from quorate.chaos.selftest.subjects.disasters.ledger import Ledger, Write
+from quorate.chaos.selftest.subjects.disasters.subject import DISASTERS
+from quorate.chaos.selftest.subjects.mixed.configuration import draw_configuration
 from quorate.chaos.virtual.disk_rollbacks import ROLLBACKS
-from quorate.chaos.virtual.mixed.configuration import draw_configuration
 from quorate.chaos.virtual.nemesis import FaultSpec
 from quorate.chaos.virtual.options import Options
-from quorate.chaos.virtual.seeds import BatchOptions
 from quorate.core.errors import UsageError
 
 MUTANTS = virtual_mutants("disasters")

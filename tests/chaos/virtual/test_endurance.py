@@ -1,4 +1,4 @@
-"""Short-lived objects leave nothing on disk. `chaos.virtual.endurance` runs this for an hour."""
+"""Short-lived objects leave nothing on disk. `chaos.selftest.endurance` runs this for an hour."""
 
 import asyncio
 from collections import Counter
@@ -6,9 +6,7 @@ from typing import Any, cast
 
 import pytest
 
-from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.chaos.virtual.disk import VirtualFolder
-from quorate.chaos.virtual.endurance import (
+from quorate.chaos.selftest.endurance import (
     FAST,
     QUIET_S,
     Sample,
@@ -16,6 +14,8 @@ from quorate.chaos.virtual.endurance import (
     come_and_go,
     growth,
 )
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.chaos.virtual.disk import VirtualFolder
 from quorate.core.coordination.claims import Claim
 from quorate.hosts.node.host import Host
 

@@ -1,6 +1,6 @@
 """The group keeps its invariants on whole hosts, under every kind of fault."""
 
-from quorate.chaos.virtual.seeds import BatchOptions
+from quorate.chaos.selftest.seeds import BatchOptions
 from tests.amounts import seed_batches
 
 TASK = BatchOptions(("group",))

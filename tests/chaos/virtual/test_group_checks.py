@@ -1,7 +1,7 @@
 """Each checker, against a history with one injected violation and against a valid one."""
 
-from quorate.chaos.virtual.group import checker
-from quorate.chaos.virtual.group.history import Effect, History, Kind, Op
+from quorate.chaos.selftest.subjects.group import checker
+from quorate.chaos.selftest.subjects.group.history import Effect, History, Kind, Op
 
 
 class Scenario:

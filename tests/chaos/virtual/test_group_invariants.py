@@ -2,8 +2,8 @@
 
 from typing import Any, cast
 
-from quorate.chaos.virtual.group.history import History, Op
-from quorate.chaos.virtual.group.invariants import MESSAGES_PER_S_MAX, RaftInvariants
+from quorate.chaos.selftest.subjects.group.history import History, Op
+from quorate.chaos.selftest.subjects.group.invariants import MESSAGES_PER_S_MAX, RaftInvariants
 from quorate.chaos.virtual.time import EventQueue, Incarnation
 from quorate.chaos.virtual.transcript import Transcript
 from quorate.core.raft.journal import Journal

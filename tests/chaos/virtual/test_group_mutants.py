@@ -5,8 +5,8 @@ A run changes with the product's messages, so up to `SEEDS_MAX` further seeds ar
 
 import pytest
 
-from quorate.chaos.mutants.catalogue import virtual_mutants
-from quorate.chaos.virtual.seeds import BatchOptions
+from quorate.chaos.selftest.mutants.catalogue import virtual_mutants
+from quorate.chaos.selftest.seeds import BatchOptions
 
 MUTANTS = virtual_mutants("group")
 

@@ -5,8 +5,8 @@ from itertools import count
 
 import pytest
 
-from quorate.chaos.virtual.levels.checker import check_levels
-from quorate.chaos.virtual.seeds import BatchOptions, known_seeds
+from quorate.chaos.selftest.seeds import BatchOptions, known_seeds
+from quorate.chaos.selftest.subjects.levels.checker import check_levels
 from quorate.consistency.check.history import Recorder
 
 BATCH = BatchOptions(("levels",))

@@ -5,12 +5,12 @@ import os
 
 import pytest
 
-from quorate.chaos.mutants.catalogue import virtual_mutants
-from quorate.chaos.mutants.mutant import Mutant
-from quorate.chaos.virtual.liveness.checker import Call, Checker
-from quorate.chaos.virtual.liveness.configuration import Conditions, draw_options
-from quorate.chaos.virtual.liveness.faults import FAULTS
-from quorate.chaos.virtual.seeds import BatchOptions
+from quorate.chaos.selftest.mutants.catalogue import virtual_mutants
+from quorate.chaos.selftest.mutants.mutant import Mutant
+from quorate.chaos.selftest.seeds import BatchOptions
+from quorate.chaos.selftest.subjects.liveness.checker import Call, Checker
+from quorate.chaos.selftest.subjects.liveness.configuration import Conditions, draw_options
+from quorate.chaos.selftest.subjects.liveness.faults import FAULTS
 from quorate.core.coordination.lease_keeper import LeaseKeeper
 from quorate.core.errors import UsageError
 from quorate.core.group.rpc import KEEPALIVE, PeerRpc

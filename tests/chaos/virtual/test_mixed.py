@@ -5,10 +5,10 @@ import json
 import pytest
 
 from quorate.chaos.cli.main import main
+from quorate.chaos.selftest.seeds import BatchOptions
+from quorate.chaos.selftest.subjects.mixed.configuration import ALONE, FEATURES, draw_configuration
 from quorate.chaos.virtual import coverage
-from quorate.chaos.virtual.mixed.configuration import ALONE, FEATURES, draw_configuration
 from quorate.chaos.virtual.run import Run
-from quorate.chaos.virtual.seeds import BatchOptions
 
 
 def command(capsys, *words):

@@ -4,10 +4,16 @@ from dataclasses import replace
 
 import pytest
 
-from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.patches import changed
-from quorate.chaos.virtual.order.checker import QUEUED, STORED, UNSTORED, OrderChecker, Sent
-from quorate.chaos.virtual.seeds import BatchOptions
+from quorate.chaos.selftest.mutants.catalogue import virtual_mutants
+from quorate.chaos.selftest.seeds import BatchOptions
+from quorate.chaos.selftest.subjects.order.checker import (
+    QUEUED,
+    STORED,
+    UNSTORED,
+    OrderChecker,
+    Sent,
+)
 from quorate.chaos.virtual.world import World
 from quorate.hosts.agents.messaging import guaranteed_tells
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages

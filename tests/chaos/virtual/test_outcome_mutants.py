@@ -4,9 +4,9 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.virtual.agents.subject import AgentsSubject
+from quorate.chaos.selftest.subjects.agents.subject import AgentsSubject
+from quorate.chaos.selftest.subjects.group.subject import GroupSubject
 from quorate.chaos.virtual.draw import draw
-from quorate.chaos.virtual.group.subject import GroupSubject
 from quorate.chaos.virtual.run import Run
 from quorate.chaos.virtual.workload import subject_for
 from quorate.core.coordination.claims import Claim

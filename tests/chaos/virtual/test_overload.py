@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from quorate.chaos.mutants.catalogue import virtual_mutants
-from quorate.chaos.mutants.mutant import Mutant
-from quorate.chaos.virtual.overload.checker import Call, Checker
-from quorate.chaos.virtual.overload.configuration import PAIRS, Scenario, draw_options
-from quorate.chaos.virtual.seeds import BatchOptions
+from quorate.chaos.selftest.mutants.catalogue import virtual_mutants
+from quorate.chaos.selftest.mutants.mutant import Mutant
+from quorate.chaos.selftest.seeds import BatchOptions
+from quorate.chaos.selftest.subjects.overload.checker import Call, Checker
+from quorate.chaos.selftest.subjects.overload.configuration import PAIRS, Scenario, draw_options
 from quorate.core.errors import OutcomeUnknown, Overloaded, Timeout
 
 TASK = BatchOptions(("overload",))

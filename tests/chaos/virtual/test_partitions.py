@@ -4,9 +4,9 @@ import os
 
 import pytest
 
-from quorate.chaos.virtual.mixed.configuration import draw_configuration
-from quorate.chaos.virtual.seeds import BatchOptions
-from quorate.chaos.virtual.stores.partitions import LONG_S, PARTITIONS
+from quorate.chaos.selftest.seeds import BatchOptions
+from quorate.chaos.selftest.subjects.mixed.configuration import draw_configuration
+from quorate.chaos.selftest.subjects.stores.partitions import LONG_S, PARTITIONS
 
 SHORT_SEED = 0
 """Five hosts, whose partition of 20 s outlasts a `store_dead_after_s` of 2 s."""

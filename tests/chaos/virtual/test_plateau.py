@@ -12,8 +12,8 @@ from pprint import pformat
 
 import pytest
 
+from quorate.chaos.selftest.endurance import short_histories
 from quorate.chaos.virtual.cluster import VirtualCluster, run
-from quorate.chaos.virtual.endurance import short_histories
 from quorate.consistency.replica.key_states import StoreStates
 from quorate.consistency.ring import context
 from quorate.hosts.topics.consumer_groups import GroupConsumer

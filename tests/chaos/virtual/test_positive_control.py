@@ -4,13 +4,13 @@ import os
 import subprocess
 import sys
 
-from quorate.chaos.control.node import Data
+from quorate.chaos.selftest.controls.live.node import Data
 
 
 def test_plain_pysyncobj_loses_acknowledged_writes_under_the_same_faults() -> None:
     seeds = ("--first-seed", "5", "--seeds", "12")
     completed = subprocess.run(
-        [sys.executable, "-m", "quorate.chaos.virtual.control", *seeds],
+        [sys.executable, "-m", "quorate.chaos.selftest.controls.virtual", *seeds],
         env={**os.environ, "PYTHONHASHSEED": "0"},
         capture_output=True,
         text=True,
@@ -27,6 +27,6 @@ def test_the_snapshots_of_the_control_contain_its_data() -> None:
 
 
 def test_the_control_restarts_a_killed_host():
-    command = [sys.executable, "-m", "quorate.chaos.virtual.control", "--seed", "8"]
+    command = [sys.executable, "-m", "quorate.chaos.selftest.controls.virtual", "--seed", "8"]
     completed = subprocess.run(command, capture_output=True, text=True, check=False)
     assert "writes answered" in completed.stdout, completed.stderr

@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorate.chaos.virtual.programs.checker import _decisions, _outcomes, _undone_at
-from quorate.chaos.virtual.programs.generate import generate
-from quorate.chaos.virtual.programs.history import Ending, Execution, History
+from quorate.chaos.selftest.programs.checker import _decisions, _outcomes, _undone_at
+from quorate.chaos.selftest.programs.generate import generate
+from quorate.chaos.selftest.programs.history import Ending, Execution, History
 
 
 def violations(*, winner="z1 slept", **ending):

@@ -13,11 +13,11 @@ from dataclasses import fields, is_dataclass, replace
 
 import quorate
 from quorate.chaos.patches import changed
-from quorate.chaos.virtual.programs import client, interpreter, simulation, step_functions
-from quorate.chaos.virtual.programs.faults import RECOVERY_S, Fault
-from quorate.chaos.virtual.programs.generate import generate
-from quorate.chaos.virtual.programs.simulation import Options, run_batch
-from quorate.chaos.virtual.programs.syntax import Step
+from quorate.chaos.selftest.programs import client, interpreter, simulation, step_functions
+from quorate.chaos.selftest.programs.faults import RECOVERY_S, Fault
+from quorate.chaos.selftest.programs.generate import generate
+from quorate.chaos.selftest.programs.simulation import Options, run_batch
+from quorate.chaos.selftest.programs.syntax import Step
 from quorate.hosts.agents.migration.code_search import CodeSearch
 
 DEFAULT_SEEDS = "0:500" if os.environ.get("QUORATE_SOAK") else "0:20"

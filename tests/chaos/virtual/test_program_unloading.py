@@ -17,10 +17,10 @@ from itertools import pairwise, zip_longest
 import pytest
 
 from quorate.chaos.patches import changed
-from quorate.chaos.virtual.programs import simulation
-from quorate.chaos.virtual.programs.history import History
-from quorate.chaos.virtual.programs.simulation import Options, draw_setup, run_batch
-from quorate.chaos.virtual.programs.syntax import Sender
+from quorate.chaos.selftest.programs import simulation
+from quorate.chaos.selftest.programs.history import History
+from quorate.chaos.selftest.programs.simulation import Options, draw_setup, run_batch
+from quorate.chaos.selftest.programs.syntax import Sender
 from quorate.hosts.runs import steps, waits
 from quorate.hosts.runs.doubtful_steps import DoubtfulSteps
 from quorate.hosts.runs.journal import Journal

@@ -7,12 +7,17 @@ from collections import Counter
 import pytest
 
 from quorate.chaos.cli.main import main
-from quorate.chaos.mutants.catalogue import PROGRAM_MUTANTS
-from quorate.chaos.virtual.programs import simulation
-from quorate.chaos.virtual.programs.checker import PROMISES
-from quorate.chaos.virtual.programs.generate import ADDED_FEATURES, BODY_CALLS, STEP_CALLS, generate
-from quorate.chaos.virtual.programs.printer import listing
-from quorate.chaos.virtual.programs.simulation import Options, draw_setup, run_batch
+from quorate.chaos.selftest.mutants.catalogue import PROGRAM_MUTANTS
+from quorate.chaos.selftest.programs import simulation
+from quorate.chaos.selftest.programs.checker import PROMISES
+from quorate.chaos.selftest.programs.generate import (
+    ADDED_FEATURES,
+    BODY_CALLS,
+    STEP_CALLS,
+    generate,
+)
+from quorate.chaos.selftest.programs.printer import listing
+from quorate.chaos.selftest.programs.simulation import Options, draw_setup, run_batch
 from quorate.hosts.runs import step_runner
 
 SOAK = bool(os.environ.get("QUORATE_SOAK"))

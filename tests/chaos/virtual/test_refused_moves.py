@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from quorate.chaos.virtual.agents import subject
-from quorate.chaos.virtual.agents.clients import agents_of
-from quorate.chaos.virtual.agents.internals import engine_of
+from quorate.chaos.selftest.subjects.agents import subject
+from quorate.chaos.selftest.subjects.agents.clients import agents_of
+from quorate.chaos.selftest.subjects.agents.internals import engine_of
 from quorate.chaos.virtual.cluster import run
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.run import Run

@@ -8,12 +8,12 @@ import sys
 from pathlib import Path
 
 import quorate
-from quorate.chaos.virtual.seeds import BatchOptions
+from quorate.chaos.selftest.seeds import BatchOptions
 
 SUBJECTS = ("agents", "group", "stores")
 HASHES = """
 import sys
-from quorate.chaos.virtual.seeds import BatchOptions
+from quorate.chaos.selftest.seeds import BatchOptions
 for name in sys.argv[1:]:
     task = BatchOptions((name,), seconds=2.0)
     print(task.run(task.options(3)).hash)

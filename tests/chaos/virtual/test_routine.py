@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
+from quorate.chaos.selftest.seeds import BatchOptions
+from quorate.chaos.selftest.subjects.routine.operations import OPERATIONS
+from quorate.chaos.selftest.subjects.routine.subject import draw_options
 from quorate.chaos.virtual.nemesis import FaultSpec
-from quorate.chaos.virtual.routine.operations import OPERATIONS
-from quorate.chaos.virtual.routine.subject import draw_options
-from quorate.chaos.virtual.seeds import BatchOptions
 from quorate.core.coordination.kv import KV
 from quorate.core.errors import Timeout
 from quorate.hosts.node.health import status

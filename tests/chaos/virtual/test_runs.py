@@ -8,10 +8,10 @@ import os
 import pytest
 
 import quorate
-from quorate.chaos.mutants.catalogue import virtual_mutants
-from quorate.chaos.mutants.mutant import Mutant
+from quorate.chaos.selftest.mutants.catalogue import virtual_mutants
+from quorate.chaos.selftest.mutants.mutant import Mutant
+from quorate.chaos.selftest.subjects.feature_subjects import RunsSubject
 from quorate.chaos.virtual.draw import draw
-from quorate.chaos.virtual.feature_subjects import RunsSubject
 from quorate.chaos.virtual.run import Run
 from quorate.core.values import codec
 from tests.core.coordination.guards.hosts import cut_off, heal

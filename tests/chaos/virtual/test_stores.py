@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.mutants.catalogue import virtual_mutants
-from quorate.chaos.mutants.mutant import Mutant
+from quorate.chaos.selftest.mutants.catalogue import virtual_mutants
+from quorate.chaos.selftest.mutants.mutant import Mutant
+from quorate.chaos.selftest.subjects.stores.subject import StoresSubject
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.run import Report, Run
-from quorate.chaos.virtual.stores.subject import StoresSubject
 from quorate.consistency.store import levels
 from tests.amounts import seed_batches
 

@@ -12,7 +12,7 @@ from itertools import count
 import pytest
 
 from quorate import Agent
-from quorate.chaos.mutants.mutant import Mutant
+from quorate.chaos.selftest.mutants.mutant import Mutant
 from quorate.core.errors import QuorateError, Unavailable
 from quorate.hosts.node.host import Host
 from tests.chaos.virtual.scenarios import cluster, followers, run_on_host

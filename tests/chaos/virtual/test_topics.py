@@ -4,9 +4,9 @@ import os
 
 import pytest
 
-from quorate.chaos.mutants.catalogue import virtual_mutants
+from quorate.chaos.selftest.mutants.catalogue import virtual_mutants
+from quorate.chaos.selftest.subjects.feature_subjects import TopicsSubject
 from quorate.chaos.virtual.draw import draw
-from quorate.chaos.virtual.feature_subjects import TopicsSubject
 from quorate.chaos.virtual.run import Run
 
 MUTANTS = virtual_mutants("topics")

@@ -6,12 +6,12 @@ Log indexes are omitted, so that checkers can use only the responses.
 from contextlib import nullcontext
 from typing import Any
 
-from quorate.chaos.virtual.catalogue import MUTANTS
-from quorate.chaos.virtual.group.history import Op
-from quorate.chaos.virtual.group.subject import GroupSubject
+from quorate.chaos.selftest.catalogue import MUTANTS
+from quorate.chaos.selftest.seeds import BatchOptions
+from quorate.chaos.selftest.subjects.group.history import Op
+from quorate.chaos.selftest.subjects.group.subject import GroupSubject
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.run import Run
-from quorate.chaos.virtual.seeds import BatchOptions
 from quorate.chaos.virtual.world import World
 from quorate.consistency.check.history import Event
 

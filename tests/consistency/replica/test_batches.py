@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from quorate.chaos.mutants.stores import applies_one_by_one
+from quorate.chaos.selftest.mutants.stores import applies_one_by_one
 from quorate.consistency.crdt.counters import PnCounter
 from quorate.consistency.replica import local_writes
 from quorate.consistency.replica.definitions import ReplicaConfig, StoreDef

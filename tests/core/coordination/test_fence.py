@@ -9,7 +9,7 @@ import pytest
 
 import quorate
 from quorate import If, LockLost, Then
-from quorate.chaos.mutants.coordination import UncheckedClaims
+from quorate.chaos.selftest.mutants.coordination import UncheckedClaims
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.coordination import claims
 from quorate.core.machine import machine, request_ids

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, nullcontext, suppress
 import pytest
 
 import quorate
-from quorate.chaos.mutants.routine import MUTANTS
+from quorate.chaos.selftest.mutants.routine import MUTANTS
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.cluster import run as run_virtual
 from quorate.hosts.runs.replay.sequencer import Sequencer

@@ -104,7 +104,9 @@ def changes_to_the_standard_library(first_import):
     return json.loads(subprocess.run(command, stdout=subprocess.PIPE, timeout=300).stdout)
 
 
-@pytest.mark.parametrize("first_import", ["quorate", "quorate.chaos.virtual.control.host"])
+@pytest.mark.parametrize(
+    "first_import", ["quorate", "quorate.chaos.selftest.controls.virtual.host"]
+)
 def test_a_host_leaves_the_standard_library_as_it_was(first_import):
     # docs/reference/tracing.md promises the fields that this factory adds to every record.
     assert changes_to_the_standard_library(first_import) == ["logging._logRecordFactory"]

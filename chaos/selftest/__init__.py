@@ -1,0 +1,1 @@
+"""The equipment with which quorate tests itself. Only the command line imports it."""

@@ -1,0 +1,1 @@
+"""Positive controls: unpatched PySyncObj, in which the checkers must find lost data."""
