@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import Any, NamedTuple, NoReturn
 
-from quorate.consistency.store.catalog import Catalog
+from quorate.consistency.catalog import Catalog
 from quorate.core.coordination.read_modify_write import CONFLICTS_MAX, UpdateTarget, WriteExtender
 from quorate.core.coordination.shared_updates import link_command
 from quorate.core.errors import NotCommitted, Refused

@@ -47,11 +47,11 @@ if TYPE_CHECKING:
     from quorate.consistency.cache.records import ComputationFailed
     from quorate.consistency.events.event import VersionConflict
     from quorate.consistency.events.log import EventLog
+    from quorate.consistency.guarantees.levels import Bounded, bounded
+    from quorate.consistency.guarantees.session import Session
     from quorate.consistency.store.conflicts import ConflictEntry
-    from quorate.consistency.store.levels import Bounded, bounded
     from quorate.consistency.store.merge_functions import semantic_merge
     from quorate.consistency.store.receipts import Entry, StoreReceipt, Version
-    from quorate.consistency.store.session import Session
     from quorate.consistency.store.store import Store
     from quorate.core.calls.pagination import Page, Pages
     from quorate.core.calls.retry import Retry
@@ -182,10 +182,10 @@ _HOMES = {
     "quorate.consistency.cache.cache": ("Cache",),
     "quorate.consistency.cache.records": ("ComputationFailed",),
     "quorate.consistency.store.conflicts": ("ConflictEntry",),
-    "quorate.consistency.store.levels": ("Bounded", "bounded"),
+    "quorate.consistency.guarantees.levels": ("Bounded", "bounded"),
     "quorate.consistency.store.merge_functions": ("semantic_merge",),
     "quorate.consistency.store.receipts": ("Entry", "StoreReceipt", "Version"),
-    "quorate.consistency.store.session": ("Session",),
+    "quorate.consistency.guarantees.session": ("Session",),
     "quorate.consistency.store.store": ("Store",),
     "quorate.core.errors": (
         "CompareFailed",

@@ -29,15 +29,15 @@ from quorate.consistency.events.event import Event as Event_
 from quorate.consistency.events.event import Version
 from quorate.consistency.events.log import AppendReceipt, Place
 from quorate.consistency.events.snapshot_policy import FoldFunction
-from quorate.consistency.store.conflicts import ConflictEntry
-from quorate.consistency.store.context import Listener
-from quorate.consistency.store.levels import (
+from quorate.consistency.guarantees.levels import (
     OnPartition,
     PlainLevel,
     ReadLevel,
     StartFrom,
     UpdateLevel,
 )
+from quorate.consistency.store.conflicts import ConflictEntry
+from quorate.consistency.store.context import Listener
 from quorate.consistency.store.receipts import Entry
 from quorate.consistency.store.receipts import Receipt as Receipt_
 from quorate.core.calls.pagination import Page

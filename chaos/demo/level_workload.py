@@ -8,7 +8,7 @@ from typing import Any, ClassVar
 
 from quorate.chaos.live.cluster.client import Client
 from quorate.chaos.workloads.workload import Workload
-from quorate.consistency.store.levels import bounded
+from quorate.consistency.guarantees.levels import bounded
 from quorate.consistency.store.receipts import Receipt
 
 STORE, KEY, COUNTER = "carts", "ann", "likes"

@@ -20,7 +20,7 @@ from quorate.chaos.experiment.model import Operation, client_operations
 from quorate.chaos.workloads.workload import Invoke, Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict
-from quorate.consistency.store.levels import bounded
+from quorate.consistency.guarantees.levels import bounded
 from quorate.core.values.codec import encode_value
 from quorate.hosts.testing.cluster_programs import HostPrograms
 

@@ -11,7 +11,7 @@ from quorate.consistency.check import models
 from quorate.consistency.check.history import History
 from quorate.consistency.check.models import Options
 from quorate.consistency.check.verdict import Verdict
-from quorate.consistency.store.levels import bounded
+from quorate.consistency.guarantees.levels import bounded
 
 if TYPE_CHECKING:
     from quorate.chaos.live.cluster.client import Client

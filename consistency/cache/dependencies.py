@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from quorate.consistency.cache.options import DependencyKey, StoreLike
 from quorate.consistency.cache.records import DependencyVersion
-from quorate.consistency.store.key_versions import KeyVersion
+from quorate.consistency.replica.key_versions import KeyVersion
 from quorate.consistency.versions.vectors import covers
 from quorate.core.machine.write_batch import STORE_PREFIX
 

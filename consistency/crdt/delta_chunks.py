@@ -17,7 +17,6 @@ from quorate.consistency.crdt.base import Crdt
 from quorate.consistency.crdt.counters import GCounter, PnCounter
 from quorate.consistency.crdt.dot_store import DotStore
 from quorate.consistency.crdt.maps import OrMap
-from quorate.consistency.merkle.ports import START, Place
 from quorate.consistency.versions.context import (
     CausalContext,
     Spans,
@@ -33,6 +32,9 @@ DOTS_MAX = 4096
 """Dots in one portion. A portion is built in one turn of the event loop, and the time that takes
 depends on the number of elements rather than on their bytes."""
 
+Place = tuple[int, int, int]
+"""A cursor (phase, actor, seq) in a large state. Everything up to it has been sent."""
+START: Place = (0, 0, 0)
 Path = tuple[tuple[str, Crdt], ...]
 """The path through nested maps, as (key, child) pairs."""
 Leaf = tuple[Path, DotStore[Any]]

@@ -19,8 +19,8 @@ from quorate.consistency.events.reader import (
 )
 from quorate.consistency.events.snapshot_policy import FoldFunction, Target
 from quorate.consistency.events.strong import StrongStrand
-from quorate.consistency.store.levels import PlainLevel, ReadLevel, default_level
-from quorate.consistency.store.options import check_session
+from quorate.consistency.guarantees.levels import PlainLevel, ReadLevel, default_level
+from quorate.consistency.guarantees.session import check_session
 from quorate.core.calls.acting_instance import refuse_if_replaced
 from quorate.core.calls.background_calls import resends_refusals
 from quorate.core.calls.pagination import ALL_ROWS, PageBudget, check_limit, too_long

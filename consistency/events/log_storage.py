@@ -1,4 +1,4 @@
-"""The interface through which an event log uses its store. `store_adapter.py` implements it."""
+"""The interface between an event log and its store. `store/log_storage.py` implements it."""
 
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple, Protocol

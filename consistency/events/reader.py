@@ -11,7 +11,7 @@ from quorate.consistency.events.event import STRONG, Event, Keys, Version, from_
 from quorate.consistency.events.log_storage import LogStorage
 from quorate.consistency.events.snapshot_policy import Target
 from quorate.consistency.events.strong import StrongStrand
-from quorate.consistency.store.levels import STRONG_READ_LEVELS
+from quorate.consistency.guarantees.levels import STRONG_READ_LEVELS
 from quorate.core.errors import Unavailable
 from quorate.core.structures.dicts import drop_oldest
 

@@ -20,7 +20,7 @@ from quorate.consistency.events.event import (
     to_row,
 )
 from quorate.consistency.events.log_storage import LogStorage
-from quorate.consistency.store.levels import add_advice
+from quorate.consistency.guarantees.levels import add_advice
 from quorate.core.errors import LimitExceeded, QuorateError, Stopped, Timeout
 from quorate.core.group.subscriptions import Subscription
 from quorate.core.machine import commands, limits, results

@@ -8,8 +8,9 @@ one new element of a large set costs only that element.
 from dataclasses import dataclass
 from typing import Any
 
+from quorate.consistency.crdt.delta_chunks import START, Place
 from quorate.consistency.merkle import messages
-from quorate.consistency.merkle.ports import START, AbsorbResult, Message, Place
+from quorate.consistency.merkle.ports import AbsorbResult, Message
 from quorate.consistency.merkle.steps import STATES_MAX_KEYS, Next, Round, Step, Stop
 from quorate.core.values import codec
 from quorate.core.values.codec import Malformed

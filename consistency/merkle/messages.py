@@ -31,7 +31,8 @@ from array import array
 from collections.abc import Callable, Iterable
 from typing import Any, cast
 
-from quorate.consistency.merkle.ports import Message, Place
+from quorate.consistency.crdt.delta_chunks import Place
+from quorate.consistency.merkle.ports import Message
 from quorate.consistency.merkle.tree import PAGES, unpack
 from quorate.core.structures.type_guards import are_all, is_int
 from quorate.core.values import codec

@@ -3,12 +3,10 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
+from quorate.consistency.crdt.delta_chunks import Place
 from quorate.consistency.merkle.tree import BucketTree
 
 Message = dict[str, Any]
-Place = tuple[int, int, int]
-"""A cursor (phase, actor, seq) in a large state. Everything up to it has been sent."""
-START: Place = (0, 0, 0)
 Send = Callable[[str, Message, bool], bool]
 """(peer, message, bulk): False when there is no link or no room."""
 

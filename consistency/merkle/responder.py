@@ -11,11 +11,12 @@ from collections.abc import Callable
 from itertools import chain
 from typing import Any
 
+from quorate.consistency.crdt.delta_chunks import START
 from quorate.consistency.merkle import messages
 from quorate.consistency.merkle.chunks import seen_here
 from quorate.consistency.merkle.hashing import TreeHasher
 from quorate.consistency.merkle.initiator import ExchangeConfig
-from quorate.consistency.merkle.ports import START, AbsorbResult, Message, Replica
+from quorate.consistency.merkle.ports import AbsorbResult, Message, Replica
 from quorate.consistency.merkle.steps import (
     LISTED_BUCKETS_MAX,
     LOWER_LEVEL,

@@ -19,7 +19,7 @@ from quorate.consistency.merkle.tree import (
     children,
     pack,
 )
-from quorate.consistency.replica.states import meet
+from quorate.consistency.versions.vectors import meet
 from quorate.core.values.codec import Malformed
 
 

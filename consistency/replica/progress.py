@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
-from quorate.consistency.replica.states import BESIDE_LOGS, GROUP, Vector, joined, meet
-from quorate.consistency.versions.vectors import beyond, covers
+from quorate.consistency.replica.states import BESIDE_LOGS, GROUP, Vector, joined
+from quorate.consistency.versions.vectors import beyond, covers, meet
 
 
 @dataclass(slots=True)

@@ -9,7 +9,8 @@ from collections.abc import Callable, Container, Iterator, Mapping
 from itertools import islice
 from typing import Any
 
-from quorate.consistency.merkle.ports import AbsorbResult, BucketRows, Place
+from quorate.consistency.crdt.delta_chunks import Place
+from quorate.consistency.merkle.ports import AbsorbResult, BucketRows
 from quorate.consistency.merkle.tree import BucketTree
 from quorate.consistency.replica import large_updates
 from quorate.consistency.replica.components import ReplicaComponents

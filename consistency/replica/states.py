@@ -7,7 +7,7 @@ does not hold it (Preguica, Baquero, Almeida, Fonte, Goncalves 2010, "Dotted ver
 A register's context dicts are shared and must not be modified in place.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from quorate.consistency.crdt import Crdt, decode
@@ -227,15 +227,6 @@ def joined(one: Vector, other: Vector) -> Vector:
     result = dict(one)
     join_into(result, other)
     return result
-
-
-def meet(vectors: Iterable[Vector]) -> Vector:
-    """Return the pointwise minimum, or {} if there are no vectors."""
-    rest = iter(vectors)
-    found = dict(next(rest, dict[int, int]()))
-    for vector in rest:
-        found = {actor: min(seq, vector[actor]) for actor, seq in found.items() if actor in vector}
-    return found
 
 
 def flat[K: (int, str)](vector: Mapping[K, int]) -> list[K | int]:

@@ -14,11 +14,10 @@ import math
 from collections.abc import Mapping
 
 from quorate.consistency.merkle.initiator import Report
-from quorate.consistency.replica.states import meet
 from quorate.consistency.ring.context import PeerBackoff, RingContext
 from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, Placement, Shard
 from quorate.consistency.ring.shard_acquisition import ShardAcquisition
-from quorate.consistency.versions.vectors import beyond, join_into
+from quorate.consistency.versions.vectors import beyond, join_into, meet
 
 PUT_OFF_EXCHANGES_MAX = 6
 """The number of consecutive periodic exchanges that a busy host may skip."""

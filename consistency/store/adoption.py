@@ -8,12 +8,12 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
+from quorate.consistency.guarantees.tokens import Past
 from quorate.consistency.replica.states import GROUP, RegisterEntry, RegisterState, Vector, joined
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import NO_PAST, Keyspace
 from quorate.consistency.store.owner_choice import first_answer
 from quorate.consistency.store.rpc import StoreRpc
-from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import NOTHING, REGISTER, View, view_of
 from quorate.core.errors import CompareFailed, StaleReplica, Unavailable
 from quorate.core.system.fence import unfenced

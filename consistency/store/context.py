@@ -11,15 +11,15 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Protocol
 
+from quorate.consistency.catalog import NAMESPACE, Catalog, stored_value
+from quorate.consistency.guarantees.keyring import KEY_NAME, Keyring
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.hooks import ReplicaHooks
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring
 from quorate.consistency.ring.ports import COPY
 from quorate.consistency.store.admission import StoreBacklog
-from quorate.consistency.store.catalog import NAMESPACE, Catalog, stored_value
 from quorate.consistency.store.forwarded_writes import ForwardedWrites
-from quorate.consistency.store.keyring import KEY_NAME, Keyring
 from quorate.consistency.store.lost_keys import LostKeys
 from quorate.consistency.store.owner_timeouts import OwnerTimeouts
 from quorate.consistency.store.shadowed_values import ShadowedValues

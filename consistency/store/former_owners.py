@@ -7,7 +7,7 @@ too late to be there, and whether a host that has returned still has its copy.
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
-from quorate.consistency.store.catalog import stored_value
+from quorate.consistency.catalog import stored_value
 from quorate.core.group.group import Group
 
 KEY = "former_owners"

@@ -5,15 +5,15 @@ from copy import copy
 from functools import partial
 from typing import NamedTuple
 
+from quorate.consistency.guarantees.levels import OnPartition, StartFrom, UpdateLevel
+from quorate.consistency.guarantees.session import Session
+from quorate.consistency.guarantees.tokens import Past
 from quorate.consistency.replica.definitions import StoreDef, check_key
+from quorate.consistency.replica.key_versions import version_of
 from quorate.consistency.replica.states import GROUP, CrdtState, joined
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.former_owners import departures
-from quorate.consistency.store.key_versions import version_of
-from quorate.consistency.store.levels import OnPartition, StartFrom, UpdateLevel
 from quorate.consistency.store.merge_functions import Merger
-from quorate.consistency.store.session import Session
-from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View, view_of
 from quorate.consistency.strong_plane import StrongRecord
 from quorate.core.calls.retry import Retry

@@ -9,10 +9,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
+from quorate.consistency.guarantees.tokens import Past
 from quorate.consistency.store.adoption import is_weak, wait_for_owners
 from quorate.consistency.store.keyspace import NO_PAST, Keyspace
 from quorate.consistency.store.rpc import KEYS, StoreRpc
-from quorate.consistency.store.tokens import Past
 from quorate.core.calls.pagination import ALL_ROWS, check_limit
 from quorate.core.errors import Unavailable
 

@@ -8,9 +8,9 @@ loss fails once with `SessionLost`.
 from collections.abc import Collection
 from typing import NamedTuple
 
+from quorate.consistency.catalog import NAMESPACE, stored_value
+from quorate.consistency.guarantees.tokens import Past
 from quorate.consistency.replica.merge import MS_SHIFT
-from quorate.consistency.store.catalog import NAMESPACE, stored_value
-from quorate.consistency.store.tokens import Past
 from quorate.core.coordination.kv import KV
 from quorate.core.group.group import Group
 

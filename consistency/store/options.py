@@ -6,11 +6,11 @@ An unknown or invalid option raises `UsageError` before anything is written.
 from collections.abc import Mapping
 from typing import Any, NamedTuple, TypedDict
 
+from quorate.consistency.guarantees import levels
+from quorate.consistency.guarantees.levels import Bounded, OnPartition, ReadLevel, UpdateLevel
+from quorate.consistency.guarantees.session import Session, check_session
 from quorate.consistency.replica.definitions import SIBLINGS_MAX
-from quorate.consistency.store import levels
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
-from quorate.consistency.store.levels import Bounded, OnPartition, ReadLevel, UpdateLevel
-from quorate.consistency.store.session import Session
 from quorate.core.calls.retry import Retry, retry_of
 from quorate.core.errors import NotCommitted, UsageError
 from quorate.core.group.idempotency import check_request_id
@@ -96,15 +96,6 @@ def check_names(options: Mapping[str, Any], known: tuple[str, ...], what: str) -
         if name not in known:
             hint = did_you_mean(name, known, f"the options are {', '.join(known)}")
             raise UsageError(f"{what}: there is no option {name!r}; {hint}")
-
-
-def check_session(session: object, what: str) -> Session | None:
-    if session is None or isinstance(session, Session):
-        return session
-    raise UsageError(
-        f"{what}: session= must be a Session from host.session() or host.session(token), not "
-        f"{type(session).__name__}"
-    )
 
 
 def wanted(

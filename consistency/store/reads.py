@@ -9,17 +9,22 @@ from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
+from quorate.consistency.guarantees.levels import (
+    STRONG_READ_LEVELS,
+    Bounded,
+    OnPartition,
+    ReadLevel,
+)
+from quorate.consistency.guarantees.session import Session
+from quorate.consistency.guarantees.tokens import Past
 from quorate.consistency.replica.definitions import check_key
 from quorate.consistency.replica.states import RegisterEntry, RegisterState
 from quorate.consistency.store.keyspace import NO_PAST, Keyspace
-from quorate.consistency.store.levels import STRONG_READ_LEVELS, Bounded, OnPartition, ReadLevel
 from quorate.consistency.store.options import ReadOptions
 from quorate.consistency.store.owner_choice import first_answer, wait_for_answer
 from quorate.consistency.store.rpc import StoreRpc
-from quorate.consistency.store.session import Session
 from quorate.consistency.store.session_repair import heads_of, probe, refuse_after_loss
 from quorate.consistency.store.strong_reads import StrongReads
-from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View, seen_of
 from quorate.consistency.store.writes import CUT_OFF
 from quorate.core.errors import NotCommitted, StaleReplica, Unavailable

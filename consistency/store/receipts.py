@@ -6,8 +6,8 @@ callers never use it.
 
 from typing import Generic, NamedTuple, Protocol
 
-from quorate.consistency.store.levels import UpdateLevel
-from quorate.consistency.store.tokens import Past
+from quorate.consistency.guarantees.levels import UpdateLevel
+from quorate.consistency.guarantees.tokens import Past
 from quorate.core.errors import Unavailable
 from quorate.core.structures.tuples import maker
 from quorate.core.values.typed import V

@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
+from quorate.consistency.guarantees.tokens import Past
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.ring.placement import TOGETHER, partition_of, point
@@ -21,7 +22,6 @@ from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.receipts import Receipt, Version
 from quorate.consistency.store.rpc import StoreRpc
-from quorate.consistency.store.tokens import Past
 from quorate.consistency.strong_plane import thing_of
 from quorate.core.errors import NotCommitted, OutcomeUnknown, Overloaded, Unavailable
 from quorate.core.group.idempotency import key_of

@@ -14,17 +14,17 @@ from typing import Any
 
 from quorate.consistency.crdt.limits import MAP_DEPTH_MAX
 from quorate.consistency.crdt.values import exactly
+from quorate.consistency.guarantees.levels import UPDATE_LEVELS, Bounded, ReadLevel
+from quorate.consistency.guarantees.tokens import Past, valid_past
 from quorate.consistency.merkle.ports import AbsorbResult
+from quorate.consistency.replica.key_versions import KeyVersion, version_of
 from quorate.consistency.replica.states import flat, vector_from
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.forwarded_writes import ForwardedWrite
-from quorate.consistency.store.key_versions import KeyVersion, version_of
 from quorate.consistency.store.keyspace import NO_PAST, Keyspace, UpdateRequest
 from quorate.consistency.store.large_messages import REST, LargeMessages, is_long
-from quorate.consistency.store.levels import UPDATE_LEVELS, Bounded, ReadLevel
 from quorate.consistency.store.owner_choice import answering_owner, wait_for_answer
 from quorate.consistency.store.receipts import NothingDeleted, Receipt, Version
-from quorate.consistency.store.tokens import Past, valid_past
 from quorate.consistency.store.visible_state import View
 from quorate.core import errors
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S

@@ -4,9 +4,9 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
+from quorate.consistency.guarantees.session import Session
 from quorate.consistency.replica.states import Vector, joined
 from quorate.consistency.store.context import StoreContext
-from quorate.consistency.store.session import Session
 from quorate.core.errors import SessionLost, Unavailable
 
 PROBE_AGAIN_S: Final = 0.1

@@ -8,23 +8,23 @@ from inspect import iscoroutinefunction
 from typing import Any, Generic, Unpack, overload
 
 from quorate.consistency.cache.host_local_map import LocalLayer
-from quorate.consistency.cache.store_views import Layer, persistent, shared
 from quorate.consistency.events.log import EventLog
 from quorate.consistency.events.log_storage import LogStorage
 from quorate.consistency.events.logs import Logs
-from quorate.consistency.replica.definitions import check_key
-from quorate.consistency.replica.states import RegisterState
-from quorate.consistency.store.conflicts import Conflicts
-from quorate.consistency.store.context import Listener
-from quorate.consistency.store.crdt_factories import TypedKeys
-from quorate.consistency.store.keyspace import Among, Keyspace, UpdateRequest
-from quorate.consistency.store.levels import (
+from quorate.consistency.guarantees.levels import (
     PlainLevel,
     StartFrom,
     UpdateLevel,
     add_advice,
     check_start_from,
 )
+from quorate.consistency.guarantees.session import Session
+from quorate.consistency.replica.definitions import check_key
+from quorate.consistency.replica.states import RegisterState
+from quorate.consistency.store.conflicts import Conflicts
+from quorate.consistency.store.context import Listener
+from quorate.consistency.store.crdt_factories import TypedKeys
+from quorate.consistency.store.keyspace import Among, Keyspace, UpdateRequest
 from quorate.consistency.store.listing import Listing
 from quorate.consistency.store.options import (
     Defaults,
@@ -36,8 +36,8 @@ from quorate.consistency.store.options import (
 from quorate.consistency.store.reads import ReadResult, Reads
 from quorate.consistency.store.receipts import Entry, Receipt
 from quorate.consistency.store.rpc import packed
-from quorate.consistency.store.session import Session
 from quorate.consistency.store.session_repair import check_session, needs_check
+from quorate.consistency.store.store_views import Layer, persistent, shared
 from quorate.consistency.store.visible_state import REGISTER, siblings_error
 from quorate.consistency.store.writes import CUT_OFF, OPTION_NAMES, DirectWrites, Writes
 from quorate.consistency.strong_plane import thing_of

@@ -10,26 +10,27 @@ from functools import partial
 from typing import Any
 
 from quorate.consistency.crdt.values import value_bytes
-from quorate.consistency.events.store_adapter import StoreLogStorage
+from quorate.consistency.guarantees import levels
+from quorate.consistency.guarantees.levels import ReadLevel
+from quorate.consistency.guarantees.session import Session
 from quorate.consistency.replica.definitions import (
     SIBLINGS_MAX,
     StoreDef,
     check_key,
     check_store_name,
 )
-from quorate.consistency.store import levels, rpc
+from quorate.consistency.replica.key_versions import KeyVersion, version_of
+from quorate.consistency.store import rpc
 from quorate.consistency.store.context import StoreContext
-from quorate.consistency.store.key_versions import KeyVersion, version_of
 from quorate.consistency.store.keyspace import Keyspace
-from quorate.consistency.store.levels import ReadLevel
 from quorate.consistency.store.listing import KEYS_LIMIT_MAX_KEYS, Listing
+from quorate.consistency.store.log_storage import StoreLogStorage
 from quorate.consistency.store.merge_functions import check_merge, semantic_merge
 from quorate.consistency.store.options import Defaults
 from quorate.consistency.store.purge import purge_deleted
 from quorate.consistency.store.reads import CHECK_AGAIN_S, Reads
 from quorate.consistency.store.request_ids import RequestIds
 from quorate.consistency.store.rpc import StoreRpc, past_of, wanted_of
-from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store, StoreComponents
 from quorate.consistency.store.typed_store import TypedStore
 from quorate.consistency.store.writes import Writes

@@ -5,10 +5,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from quorate.consistency.guarantees.tokens import Past
 from quorate.consistency.store import adoption
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.rpc import StoreRpc
-from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View, strong_view
 from quorate.core.errors import QuorateError, UsageError
 

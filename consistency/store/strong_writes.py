@@ -5,11 +5,11 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import NamedTuple
 
+from quorate.consistency.guarantees.tokens import Past
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store import adoption
 from quorate.consistency.store.keyspace import NO_PAST, Keyspace, UpdateRequest
 from quorate.consistency.store.rpc import StoreRpc
-from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View
 from quorate.consistency.strong_plane import (
     NEVER_WRITTEN,

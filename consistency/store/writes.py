@@ -13,12 +13,13 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
 
+from quorate.consistency.guarantees.levels import UpdateLevel
+from quorate.consistency.guarantees.tokens import Past
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import GROUP, CrdtState, Vector, joined
 from quorate.consistency.store.adoption import may_be_weak_elsewhere
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
-from quorate.consistency.store.levels import UpdateLevel
 from quorate.consistency.store.options import refuse_local_options
 from quorate.consistency.store.receipts import (
     NothingDeleted,
@@ -30,7 +31,6 @@ from quorate.consistency.store.receipts import (
 from quorate.consistency.store.request_ids import FirstResult, RequestIds, made_before
 from quorate.consistency.store.rpc import StoreRpc, unpacked
 from quorate.consistency.store.strong_writes import StrongWrites
-from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import siblings_error
 from quorate.consistency.strong_plane import StrongWrite, raise_refusal, thing_of
 from quorate.core.coordination.read_modify_write import modified

@@ -1,6 +1,6 @@
 """Compares and joins version vectors, which map each writer to its highest sequence number."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 
 def covers[K](vector: Mapping[K, int], other: Mapping[K, int]) -> bool:
@@ -18,3 +18,12 @@ def join_into[K](target: dict[K, int], more: Mapping[K, int]) -> None:
     for actor, seq in more.items():
         if seq > target.get(actor, 0):
             target[actor] = seq
+
+
+def meet[K](vectors: Iterable[Mapping[K, int]]) -> dict[K, int]:
+    """Return the pointwise minimum, or {} if there are no vectors."""
+    rest = iter(vectors)
+    found = dict(next(rest, {}))
+    for vector in rest:
+        found = {actor: min(seq, vector[actor]) for actor, seq in found.items() if actor in vector}
+    return found

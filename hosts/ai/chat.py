@@ -20,7 +20,7 @@ from pydantic_ai.messages import ModelMessage, ModelRequest, UserContent, UserPr
 from pydantic_ai.models import Model
 from pydantic_ai.usage import RunUsage, UsageLimits
 
-from quorate.consistency.store.levels import PlainLevel
+from quorate.consistency.guarantees.levels import PlainLevel
 from quorate.core.calls.retry import OutcomeTracker, Retry
 from quorate.core.errors import (
     LimitExceeded,

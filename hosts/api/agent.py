@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, ClassVar, Self, cast
 
-from quorate.consistency.store.levels import PlainLevel
+from quorate.consistency.guarantees.levels import PlainLevel
 from quorate.core.calls.background_calls import wait_for_earlier_turns
 from quorate.core.calls.retry import Retry
 from quorate.hosts.agents.model.blocking import THREADS, refuse_in_thread

@@ -17,8 +17,8 @@ from quorate.core.values.typed import UNTYPED, TypeForm, V
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
 
-    from quorate.consistency.store.levels import OnPartition, UpdateLevel
-    from quorate.consistency.store.session import Session
+    from quorate.consistency.guarantees.levels import OnPartition, UpdateLevel
+    from quorate.consistency.guarantees.session import Session
     from quorate.consistency.store.store import Store
     from quorate.core.calls.retry import Retry
     from quorate.core.coordination.kv import KV

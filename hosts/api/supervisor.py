@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, NamedTuple, Unpack
 
-from quorate.consistency.store.levels import PlainLevel
+from quorate.consistency.guarantees.levels import PlainLevel
 from quorate.core.calls.retry import Retry, backoff_s, retry_of
 from quorate.core.errors import (
     QuorateError,

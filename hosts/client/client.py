@@ -28,7 +28,7 @@ from quorate.hosts.client.host_only import refusal, refusing
 from quorate.hosts.client.transport import RemoteTransport
 
 if TYPE_CHECKING:
-    from quorate.consistency.store.session import Session
+    from quorate.consistency.guarantees.session import Session
     from quorate.consistency.store.store import Store
     from quorate.core.coordination.claims import Claims
     from quorate.core.coordination.guards.guards import Guards

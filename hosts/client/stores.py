@@ -9,14 +9,14 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from quorate.consistency.guarantees.levels import default_level
+from quorate.consistency.guarantees.session import Session
+from quorate.consistency.guarantees.tokens import check_shape
 from quorate.consistency.replica.definitions import check_key, check_store_name
 from quorate.consistency.store.keyspace import Among
-from quorate.consistency.store.levels import default_level
 from quorate.consistency.store.options import UPDATE_NAMES, Defaults, check_names
 from quorate.consistency.store.receipts import Entry, IssuedToken, NothingDeleted, Receipt
-from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
-from quorate.consistency.store.tokens import check_shape
 from quorate.consistency.store.typed_store import TypedStore
 from quorate.core.calls.acting_instance import refuse_if_replaced
 from quorate.core.calls.background_calls import resends_refusals

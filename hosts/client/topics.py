@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
-from quorate.consistency.store.levels import default_level
+from quorate.consistency.guarantees.levels import default_level
 from quorate.consistency.store.receipts import Receipt
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import Compacted

@@ -42,10 +42,10 @@ RECORDS: Final = {
     "Location": "quorate.hosts.agents.directory.directory",
     "Progress": "quorate.hosts.runs.watch",
     "Schedule": "quorate.hosts.runs.schedules",
-    "Bounded": "quorate.consistency.store.levels",
+    "Bounded": "quorate.consistency.guarantees.levels",
     "Entry": "quorate.consistency.store.receipts",
     "Version": "quorate.consistency.store.receipts",
-    "Past": "quorate.consistency.store.tokens",
+    "Past": "quorate.consistency.guarantees.tokens",
 }
 """The module of each class. Whatever asks for a record has imported that module already."""
 DETAILS: Final = (

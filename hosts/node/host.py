@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Self, Unpack
 from weakref import WeakSet
 
 from quorate.consistency.cache.cache import Cache
+from quorate.consistency.guarantees.levels import OnPartition, UpdateLevel
+from quorate.consistency.guarantees.session import Session
 from quorate.consistency.replica.definitions import SIBLINGS_MAX
-from quorate.consistency.store.levels import OnPartition, UpdateLevel
-from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
 from quorate.consistency.store.system_stores import refuse_internal_store
 from quorate.core.calls.public_api import PublicApi

@@ -38,7 +38,7 @@ async def fence_of(
     """
     if request.lock is None and request.election is None and request.token is None:
         return nullcontext()
-    from quorate.consistency.store.levels import default_level
+    from quorate.consistency.guarantees.levels import default_level
     from quorate.core.coordination.holders import holding
     from quorate.core.machine import argument_checks, locks
     from quorate.core.machine.claim_checks import encode_claim

@@ -32,9 +32,9 @@ from quorate.hosts.operations.operation import Argument, ClientCall, Command, Op
 from quorate.hosts.operations.pagination import LIST_BYTES_MAX, Page, first_of, fitting
 
 if TYPE_CHECKING:
+    from quorate.consistency.guarantees.session import Session
     from quorate.consistency.store import store as handles
     from quorate.consistency.store.receipts import Receipt
-    from quorate.consistency.store.session import Session
     from quorate.hosts.node.host import Host
 
 SECTION = "Stores"
@@ -326,7 +326,7 @@ async def get(call: Call, request: GetKey) -> dict[str, Any]:
     Pass either `level` or `staleness_ms`. Concurrent values are in `siblings`. Returns 404 if the
     store or the key does not exist.
     """
-    from quorate.consistency.store.levels import bounded
+    from quorate.consistency.guarantees.levels import bounded
 
     level: Any = request.level
     if request.staleness_ms is not None:

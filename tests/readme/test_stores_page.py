@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from quorate.consistency.store.levels import UPDATE_LEVELS
+from quorate.consistency.guarantees.levels import UPDATE_LEVELS
 from tests.readme.store_guarantees import LEVELS, MIXED, levels_table, mixed_table
 from tests.tidy.source import ROOT
 

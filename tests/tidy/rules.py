@@ -22,6 +22,10 @@ FLOORS = {
         *("structures errors version", "system overload_errors", "values", "calls telemetry"),
         *("machine storage wire", "group raft", "coordination"),
     ),
+    "consistency": (
+        *("versions", "check crdt", "merkle", "ring", "replica", "catalog guarantees"),
+        *("cache events strong_plane", "store"),
+    ),
     "hosts": (
         *("settings user_code", "agents", "runs", "queues topics", "api", "node"),
         *("operations testing", "client cli", "server sync", "adapters", "ai"),
@@ -134,9 +138,9 @@ SHELLS: dict[str, str] = {
     "core/calls/retry.py": "waits between attempts, and seeds the jitter of a program's own",
     "chaos/selftest/seeds.py": "runs seeds on all cores and times them",
     "chaos/virtual/stdlib_patches.py": "redirects the clocks and randomness of programs under test",
-    "chaos/selftest/subjects/agents/actors.py": "agents of users, who may sleep in their turns",
+    "chaos/selftest/subjects/agents/actors.py": "agents, which may sleep in their turns",
     "chaos/selftest/controls/virtual/__main__.py": "the command: begins anew with fixed hashes",
-    "chaos/selftest/controls/virtual/run.py": "seeds the global dice, which the unpatched engine rolls",
+    "chaos/selftest/controls/virtual/run.py": "seeds `random`, which the unpatched engine uses",
     **{
         f"core/group/{name}.py": _CALLERS
         for name in (

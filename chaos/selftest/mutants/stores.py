@@ -16,7 +16,9 @@ from quorate.chaos.selftest.mutants.mutant import (
     mutant,
 )
 from quorate.chaos.selftest.mutants.raft import LATE_S
+from quorate.consistency.catalog import Catalog
 from quorate.consistency.crdt.counters import PnCounter
+from quorate.consistency.guarantees.tokens import Past
 from quorate.consistency.merkle.exchange import Exchange
 from quorate.consistency.replica import components
 from quorate.consistency.replica.components import ReplicaComponents
@@ -31,9 +33,7 @@ from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import Vector
 from quorate.consistency.replica.tombstone_collector import Collector
-from quorate.consistency.store.catalog import Catalog
 from quorate.consistency.store.rpc import StoreRpc
-from quorate.consistency.store.tokens import Past
 from quorate.hosts.node.datadir import folder
 from quorate.hosts.node.datadir.folder import STORES, StoreFolder
 from quorate.hosts.node.stores import components as store_components

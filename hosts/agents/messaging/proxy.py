@@ -5,7 +5,7 @@ from collections.abc import Generator
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from quorate.consistency.store.levels import PlainLevel
+from quorate.consistency.guarantees.levels import PlainLevel
 from quorate.core.calls.background_calls import call_context
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.group.fingerprints import current_attempt

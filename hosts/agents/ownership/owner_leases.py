@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from quorate.consistency.store.session import Session
+from quorate.consistency.guarantees.session import Session
 from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.coordination.leases import Lease, Leases
 from quorate.core.errors import OwnerDead, QuorateError, Timeout

@@ -5,7 +5,7 @@ A link uses only `list` and `watch` of `agents`, which is the `Agents` of a host
 
 from typing import Any
 
-from quorate.consistency.store.session import Session, scope_of
+from quorate.consistency.guarantees.session import Session, scope_of
 from quorate.core.errors import AgentLost, Compacted, QuorateError, UsageError
 
 

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Iterable
 from typing import Any, Final, cast
 
-from quorate.consistency.store.session import Session
+from quorate.consistency.guarantees.session import Session
 from quorate.core.coordination.leases import Lease
 from quorate.core.errors import LimitExceeded, OwnerDead, UsageError
 from quorate.core.machine.agents.ownership import agent_owner, lease_owner

@@ -5,15 +5,20 @@ from functools import cached_property, partial
 from typing import Any, Final, Unpack, overload
 
 from quorate.consistency.cache.cache import Cache
-from quorate.consistency.cache.store_views import Layer, persistent, shared
 from quorate.consistency.crdt.values import exactly
 from quorate.consistency.events.log import EventLog
+from quorate.consistency.guarantees.levels import (
+    PlainLevel,
+    StartFrom,
+    check_start_from,
+    default_level,
+)
 from quorate.consistency.store.adoption import is_weak
 from quorate.consistency.store.crdt_factories import TypedKeys
 from quorate.consistency.store.keyspace import Among
-from quorate.consistency.store.levels import PlainLevel, StartFrom, check_start_from, default_level
 from quorate.consistency.store.receipts import Entry
 from quorate.consistency.store.store import StoreComponents
+from quorate.consistency.store.store_views import Layer, persistent, shared
 from quorate.core.calls.background_calls import wait_for_earlier_turns
 from quorate.core.calls.pagination import Pages, paged
 from quorate.core.calls.public_api import PublicApi

@@ -15,10 +15,10 @@ from quorate.consistency import crdt as crdts
 from quorate.consistency.crdt import Crdt
 from quorate.consistency.crdt.limits import AMOUNT_BITS_MAX, SET_ELEMENTS_MAX
 from quorate.consistency.crdt.sets import Elements
+from quorate.consistency.guarantees.session import Session
 from quorate.consistency.replica.local_writes import REMOVALS
 from quorate.consistency.replica.states import CrdtState, KeyState
 from quorate.consistency.store.receipts import TokenIssuer
-from quorate.consistency.store.session import Session
 from quorate.core.errors import LimitExceeded, OutcomeUnknown, UsageError, WrongType
 from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX, VALUE_BYTES_MAX

@@ -20,9 +20,9 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Any, Final
 
+from quorate.consistency.guarantees.tokens import Past
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import GROUP
-from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.writes import wait_for_actor
 from quorate.core.errors import (
     Fenced,

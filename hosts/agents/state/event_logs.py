@@ -25,9 +25,9 @@ from quorate.consistency.events.local_writer import Written, last_present
 from quorate.consistency.events.log import EventLog, LogParts
 from quorate.consistency.events.log_storage import EventReceipt
 from quorate.consistency.events.reader import EventIdIndex
-from quorate.consistency.events.store_adapter import BaseLogStorage
 from quorate.consistency.events.strong import NewEvent
-from quorate.consistency.store.levels import ReadLevel
+from quorate.consistency.guarantees.levels import ReadLevel
+from quorate.consistency.store.log_storage import BaseLogStorage
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.group.group import Group
 from quorate.core.group.subscriptions import Subscription

@@ -4,11 +4,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from quorate.consistency.cache.cache import Cache
+from quorate.consistency.guarantees.tokens import Past
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.store import StoreComponents
 from quorate.consistency.store.stores import HostStores
-from quorate.consistency.store.tokens import Past
 from quorate.core.errors import StaleReplica, UsageError
 from quorate.core.values import codec
 from quorate.hosts.agents.state.keys import STORE

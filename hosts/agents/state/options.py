@@ -3,10 +3,10 @@
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple, TypedDict, cast
 
-from quorate.consistency.store import levels
-from quorate.consistency.store.levels import ReadLevel, UpdateLevel
-from quorate.consistency.store.options import check_names, check_session
-from quorate.consistency.store.session import Session
+from quorate.consistency.guarantees import levels
+from quorate.consistency.guarantees.levels import ReadLevel, UpdateLevel
+from quorate.consistency.guarantees.session import Session, check_session
+from quorate.consistency.store.options import check_names
 from quorate.core.errors import UsageError
 
 LEVELS: Final[dict[str, int]] = {"crdt": 1, "eventual": 2, "session": 3, "strong": 4}

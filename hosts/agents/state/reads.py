@@ -8,14 +8,14 @@ from dataclasses import dataclass
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
+from quorate.consistency.guarantees.levels import STRONG_READ_LEVELS, ReadLevel
+from quorate.consistency.guarantees.session import Session
 from quorate.consistency.replica.states import GROUP, CrdtState
 from quorate.consistency.store.adoption import is_weak, newer_write
 from quorate.consistency.store.keyspace import Among
-from quorate.consistency.store.levels import STRONG_READ_LEVELS, ReadLevel
 from quorate.consistency.store.listing import KEYS_LIMIT_MAX_KEYS, Listing
 from quorate.consistency.store.reads import ReadResult, Reads
 from quorate.consistency.store.receipts import Version
-from quorate.consistency.store.session import Session
 from quorate.consistency.store.visible_state import REGISTER, View, strong_view
 from quorate.consistency.strong_plane import StrongRecord
 from quorate.core.errors import StaleReplica, Unavailable, UsageError, WrongType

@@ -1,7 +1,7 @@
 """`TurnReceipt`, which the writes of an agent return."""
 
+from quorate.consistency.guarantees.tokens import Past
 from quorate.consistency.store.receipts import TokenIssuer
-from quorate.consistency.store.tokens import Past
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import UsageError
 

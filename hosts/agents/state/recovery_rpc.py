@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from quorate.consistency.merkle.ports import START, Place
+from quorate.consistency.crdt.delta_chunks import START, Place
 from quorate.consistency.replica.large_updates import is_long, part_of
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import (

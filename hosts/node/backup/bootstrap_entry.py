@@ -7,9 +7,9 @@ duplicates.
 
 from typing import Final
 
+from quorate.consistency.catalog import NAMESPACE, stored_value
+from quorate.consistency.guarantees.keyring import KEY_NAME
 from quorate.consistency.ring.placement import Ring
-from quorate.consistency.store.catalog import NAMESPACE, stored_value
-from quorate.consistency.store.keyring import KEY_NAME
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine

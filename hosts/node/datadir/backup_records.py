@@ -1,6 +1,6 @@
 """What the Raft group stores about backups: the time of the last one, and a restore's pause."""
 
-from quorate.consistency.store.catalog import NAMESPACE, stored_value
+from quorate.consistency.catalog import NAMESPACE, stored_value
 from quorate.core.machine.machine import Machine
 
 PAUSED_KEY = "paused"

@@ -20,8 +20,8 @@ from glob import glob
 from pathlib import Path
 from typing import Any, cast
 
+from quorate.consistency.catalog import has_definitions
 from quorate.consistency.replica.replica import LOG_TABLES, STATE_TABLES
-from quorate.consistency.store.catalog import has_definitions
 from quorate.core.errors import (
     CorruptStorage,
     InvariantBroken,

@@ -15,7 +15,7 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
 
-from quorate.consistency.store.catalog import stored_value
+from quorate.consistency.catalog import stored_value
 from quorate.core.coordination.kv import KV
 from quorate.core.errors import MembershipRefused, NotCommitted, StorageFull
 from quorate.core.group.command_versions import NAMESPACE

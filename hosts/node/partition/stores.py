@@ -8,9 +8,9 @@ from typing import Any, cast
 
 from quorate.consistency.merkle import initiator
 from quorate.consistency.replica.definitions import Conflict
+from quorate.consistency.replica.key_versions import version_of
 from quorate.consistency.replica.states import RegisterEntry, RegisterState, joined
 from quorate.consistency.store.conflicts import decoded_or_raw
-from quorate.consistency.store.key_versions import version_of
 from quorate.core.system.clock import Scheduler
 from quorate.hosts.api.partition_view import Links, links_of
 from quorate.hosts.node.partition.partition import Partition

@@ -11,15 +11,15 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol
 
+from quorate.consistency.catalog import KEY_PREFIX, NAMESPACE, has_definitions
 from quorate.consistency.merkle.exchange import Report
 from quorate.consistency.replica.definitions import check_store_name
+from quorate.consistency.replica.key_versions import KeyVersion
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.ring.rebalancer import Rebalancer
 from quorate.consistency.store import former_owners
-from quorate.consistency.store.catalog import KEY_PREFIX, NAMESPACE, has_definitions
 from quorate.consistency.store.context import StoreDependencies, Watcher
-from quorate.consistency.store.key_versions import KeyVersion
 from quorate.consistency.store.stores import HostStores
 from quorate.consistency.store.system_stores import refuse_internal_store
 from quorate.consistency.store.tombstones import TombstoneCollector

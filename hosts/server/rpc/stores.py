@@ -7,9 +7,9 @@ from contextlib import suppress
 from inspect import signature
 from typing import Any, Final, Literal
 
+from quorate.consistency.guarantees.session import Session
 from quorate.consistency.store.options import check_names
 from quorate.consistency.store.receipts import Receipt
-from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
 from quorate.core.errors import Unavailable, UsageError
 from quorate.core.structures.dicts import drop_oldest

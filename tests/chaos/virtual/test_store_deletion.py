@@ -6,7 +6,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.consistency.store.catalog import Catalog
+from quorate.consistency.catalog import Catalog
 from tests.scenarios import FAST, run_scenario
 
 

@@ -9,7 +9,7 @@ from quorate.chaos.selftest.mutants.mutant import Mutant
 from quorate.chaos.selftest.subjects.stores.subject import StoresSubject
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.run import Report, Run
-from quorate.consistency.store import levels
+from quorate.consistency.guarantees import levels
 from tests.amounts import seed_batches
 
 MUTANTS = virtual_mutants("stores")

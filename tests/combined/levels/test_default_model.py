@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 from quorate import CompareFailed, Unavailable
-from quorate.consistency.store import levels
+from quorate.consistency.guarantees import levels
 from quorate.consistency.strong_plane import StrongPlane
 from tests.combined.levels.support import KEYS, SEEDS, uneven_cluster
 from tests.consistency.store.sides import pass_time

@@ -2,8 +2,8 @@
 
 from unittest.mock import AsyncMock, Mock
 
-from quorate.consistency.store.keyring import Keyring
-from quorate.consistency.store.tokens import KEY_BYTES
+from quorate.consistency.guarantees.keyring import Keyring
+from quorate.consistency.guarantees.tokens import KEY_BYTES
 from quorate.core.errors import Refused
 from tests.scenarios import run_scenario
 

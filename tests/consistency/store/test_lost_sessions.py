@@ -3,7 +3,7 @@
 import pytest
 
 from quorate import SessionLost, StaleReplica
-from quorate.consistency.store.session import Session
+from quorate.consistency.guarantees.session import Session
 from quorate.hosts.operations.problems import problem
 from tests.consistency.store.sides import isolate, key_owned, pass_time, running
 from tests.scenarios import run_scenario

@@ -7,8 +7,8 @@ import pytest
 
 from quorate import ForgedToken, StaleReplica, UsageError
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.consistency.guarantees.session import Session
 from quorate.consistency.store.keyspace import Keyspace
-from quorate.consistency.store.session import Session
 from quorate.core.values.codec import encode_value
 from tests.consistency.store.conftest import StoreCluster, cut, everywhere, heal, until
 from tests.scenarios import FAST, run_scenario

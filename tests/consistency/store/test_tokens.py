@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.consistency.store.tokens import (
+from quorate.consistency.guarantees.tokens import (
     ACTORS_MAX,
     KEY_BYTES,
     MAC_BYTES,

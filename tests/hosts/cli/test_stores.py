@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from quorate import Host
-from quorate.consistency.store.levels import bounded
+from quorate.consistency.guarantees.levels import bounded
 from quorate.consistency.store.store import Store
 from quorate.core.errors import StaleReplica
 from quorate.hosts.cli.main import main

@@ -3,7 +3,7 @@
 import pytest
 
 from quorate import SessionLost
-from quorate.consistency.store.tokens import Past
+from quorate.consistency.guarantees.tokens import Past
 from tests.hosts.client.cluster_support import connected, scenario
 
 pytestmark = pytest.mark.processes

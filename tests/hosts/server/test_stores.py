@@ -7,7 +7,7 @@ import aiohttp
 import pytest
 
 from quorate import Host
-from quorate.consistency.store.levels import bounded
+from quorate.consistency.guarantees.levels import bounded
 from quorate.consistency.store.store import Store
 from quorate.core.errors import NoQuorum, OutcomeUnknown, StaleReplica
 from quorate.hosts.operations.stores import text_of

@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import Any, Final
 
 from quorate.chaos.selftest.subjects.disasters.ledger import Ledger, Position, Write
+from quorate.consistency.guarantees.session import Session
 from quorate.consistency.ring.placement import Placement, Ring, partition_of, point
-from quorate.consistency.store.session import Session
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import QuorateError
 from quorate.hosts.agents.model.durable import durable

@@ -15,7 +15,7 @@ from quorate.chaos.workloads.agent_ledger import move
 from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict
-from quorate.consistency.store.levels import bounded
+from quorate.consistency.guarantees.levels import bounded
 from quorate.hosts.api.agent import Agent
 
 LEVELS: Final = ("strong", "session", "eventual")

@@ -12,7 +12,7 @@ from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.faults import LOSSES, USUAL, possible
 from quorate.chaos.virtual.membership import CHANGES
 from quorate.chaos.virtual.options import Options
-from quorate.consistency.store.levels import OnPartition
+from quorate.consistency.guarantees.levels import OnPartition
 from quorate.core.errors import UsageError
 
 MIXED = "mixed"

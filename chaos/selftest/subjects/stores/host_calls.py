@@ -7,12 +7,12 @@ from quorate.chaos.selftest.subjects.stores import settings
 from quorate.chaos.selftest.subjects.stores.history import Call, ObservedRead, Outcome
 from quorate.chaos.selftest.subjects.stores.host_view import HostView
 from quorate.chaos.selftest.subjects.stores.invariants import Oracle
+from quorate.consistency.guarantees.levels import bounded
+from quorate.consistency.guarantees.session import Session
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store import reads
-from quorate.consistency.store.levels import bounded
 from quorate.consistency.store.options import ReadOptions
 from quorate.consistency.store.receipts import Receipt
-from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
 from quorate.core.errors import QuorateError, Refused, SessionLost, UsageError
 from quorate.core.values import codec

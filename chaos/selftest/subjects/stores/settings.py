@@ -12,12 +12,12 @@ from typing import Any, Literal
 
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.options import Options
+from quorate.consistency.guarantees.levels import OnPartition
 from quorate.consistency.merkle.exchange import Exchange
 from quorate.consistency.merkle.initiator import ExchangeConfig
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.ring.context import RebalancerConfig
 from quorate.consistency.ring.coordinator import CoordinatorConfig
-from quorate.consistency.store.levels import OnPartition
 from quorate.hosts.node.stores import components, stores
 
 Resolver = Literal["lww", "siblings", "merge"]

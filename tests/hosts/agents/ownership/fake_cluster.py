@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from quorate.consistency.store.session import Session
+from quorate.consistency.guarantees.session import Session
 from quorate.core.errors import QuorateError
 from quorate.hosts.agents.ownership.ownership import Ownership
 from tests.core.group.fake_group import MiniGroup

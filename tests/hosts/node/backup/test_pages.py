@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.consistency.store.tokens import VERSION as TOKEN_VERSION
+from quorate.consistency.guarantees.tokens import VERSION as TOKEN_VERSION
 from quorate.core.machine.commands import COMMAND_VERSION
 from quorate.core.machine.machine import STATE_FORMAT
 from quorate.core.raft.members import FORMAT as MEMBERS_FORMAT

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import Any, Generic, Protocol, Unpack
 
-from quorate.consistency.store.levels import default_level
+from quorate.consistency.guarantees.levels import default_level
 from quorate.consistency.store.options import ReadOptions, UpdateOptions
 from quorate.core.values.typed import D, V
 

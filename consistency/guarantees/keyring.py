@@ -8,7 +8,7 @@ Hosts then read it from their own copy, which also works in a minority.
 from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass
 
-from quorate.consistency.store.tokens import KEY_BYTES, Past, TokenSigner, key_of_secret
+from quorate.consistency.guarantees.tokens import KEY_BYTES, Past, TokenSigner, key_of_secret
 from quorate.consistency.versions.vectors import beyond
 from quorate.core.coordination.kv import KV
 from quorate.core.errors import Refused, Unavailable

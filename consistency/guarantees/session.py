@@ -8,15 +8,15 @@ from collections.abc import Awaitable, Callable, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
+from quorate.consistency.guarantees.tokens import ACTORS_MAX, Past, check_shape
 from quorate.consistency.replica.states import GROUP
-from quorate.consistency.store.tokens import ACTORS_MAX, Past, check_shape
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.coordination.cancel_scope import CancelScope
 from quorate.core.errors import UsageError
 from quorate.core.structures.dicts import without_empty
 
 if TYPE_CHECKING:
-    from quorate.consistency.store.keyring import Keyring
+    from quorate.consistency.guarantees.keyring import Keyring
 
 
 class Session(PublicApi):
@@ -183,3 +183,12 @@ class Session(PublicApi):
 def scope_of(session: Session) -> CancelScope | None:
     """Return the scope of the session's `async with` block, while that block runs."""
     return session._scope  # pyright: ignore[reportPrivateUsage]
+
+
+def check_session(session: object, what: str) -> Session | None:
+    if session is None or isinstance(session, Session):
+        return session
+    raise UsageError(
+        f"{what}: session= must be a Session from host.session() or host.session(token), not "
+        f"{type(session).__name__}"
+    )

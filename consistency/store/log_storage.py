@@ -1,17 +1,17 @@
-"""Keeps event logs in a store. `log_storage.LogStorage` documents the methods."""
+"""Keeps event logs in a store. `events.log_storage.LogStorage` documents the methods."""
 
 from collections.abc import Awaitable, Callable
 from typing import Any
 
 from quorate.consistency.events.event import STRONG, Event, decoded
 from quorate.consistency.events.log_storage import EventReceipt
+from quorate.consistency.guarantees.levels import add_advice
+from quorate.consistency.guarantees.session import check_session
+from quorate.consistency.guarantees.tokens import Past
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace
-from quorate.consistency.store.levels import add_advice
-from quorate.consistency.store.options import check_session
 from quorate.consistency.store.store import Store
-from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.writes import wait_for_actor
 from quorate.core.errors import NoQuorum, Unreadable
 from quorate.core.group.fenced_commands import refuse_weak_write

@@ -1,0 +1,1 @@
+"""What a call can ask of a store, a cache or an event log: consistency levels and sessions."""
