@@ -55,19 +55,15 @@ def open_interval_timer(interval_s: float) -> int:
     Returns:
         A Linux timerfd, which is readable after each interval, or -1 if there is none.
     """
-    if sys.platform != "linux":
+    if sys.platform != "linux" or not hasattr(os, "timerfd_create"):
         return -1
-    import ctypes
-
-    libc = ctypes.CDLL(None)
-    if not hasattr(libc, "timerfd_create"):
+    try:
+        timer = os.timerfd_create(ELAPSED_CLOCK, flags=os.TFD_NONBLOCK | os.TFD_CLOEXEC)
+    except OSError:
         return -1
-    timer = int(libc.timerfd_create(ELAPSED_CLOCK, os.O_NONBLOCK | os.O_CLOEXEC))
-    if timer < 0:
-        return -1
-    seconds, part = divmod(int(interval_s * _NANOSECONDS), _NANOSECONDS)
-    itimerspec = (ctypes.c_long * 4)(seconds, part, seconds, part)  # the interval, the first expiry
-    if libc.timerfd_settime(timer, 0, itimerspec, None) != 0:
+    try:
+        os.timerfd_settime(timer, initial=interval_s, interval=interval_s)
+    except OSError:
         os.close(timer)
         return -1
     return timer

@@ -44,7 +44,7 @@ def _become(name, *preloaded):
     _remove(os, "pipe2", "eventfd", "memfd_create", "timerfd_create", "statx", "pidfd_open")
     _remove(time, "CLOCK_BOOTTIME")
     _remove(socket, "TCP_KEEPIDLE", "TCP_USER_TIMEOUT", "TCP_QUICKACK", "TCP_CORK")
-    ctypes.CDLL = lambda *args, **kwargs: object()  # a C library without statx and timerfd
+    ctypes.CDLL = lambda *args, **kwargs: object()  # a C library without statx
     sys.platform = name
 
 
