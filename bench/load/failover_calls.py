@@ -2,17 +2,21 @@
 
 Each agent has one sequential caller, so its acknowledged count is known. A count that repeats or
 decreases is a lost update, and an exception is a failed call. The time of the first answer from
-each host is recorded. Peers run this module too, so it uses only the standard library.
+each host is recorded.
+
+Ray runs this module on Python 3.14, so it uses only the standard library of that version.
 """
 
 import asyncio
 import time
+from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
-from quorate.core.system.tasks import cancel_and_wait
+Call = Callable[[int], Awaitable[Any]]
+Command = dict[str, Any]
 
 RETRY_AFTER_S = 0.1
 """The delay before retrying a failed call, so that a thousand callers do not spin."""
@@ -41,7 +45,7 @@ class AgentProber:
 
     def __init__(
         self,
-        calls: dict[str, Callable[[int], Awaitable[Any]]],
+        calls: dict[str, Call],
         interval_s: float,
         timeout_s: float,
     ) -> None:
@@ -70,7 +74,9 @@ class AgentProber:
 
     async def stop(self) -> dict[str, Any]:
         """End all tasks; returns what was seen."""
-        await cancel_and_wait(self._tasks)
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
         return self.seen()
 
     def seen(self) -> dict[str, Any]:
@@ -102,7 +108,7 @@ class AgentProber:
         ]
         return {"at_ns": [at for at in elsewhere if at], "missing": missing}
 
-    async def _ask(self, name: str, call: Callable[[int], Awaitable[Any]], delay_s: float) -> None:
+    async def _ask(self, name: str, call: Call, delay_s: float) -> None:
         row, number = self.agents[name], 0
         await self._pause(name, delay_s)
         while True:
@@ -144,3 +150,44 @@ class AgentProber:
             self._waiting.discard(name)
             if not self._waiting:
                 self._all_back.set()
+
+
+class WatchCommands(ABC):
+    """The commands with which the harness watches the agents of any system."""
+
+    _watch: AgentProber | None = None
+
+    @abstractmethod
+    def call(self, name: str, op: str) -> Call:
+        """Return a function that takes a number and calls the agent `name` once.
+
+        The `op` "ask" echoes the number, and only quorate has it. "bump" increments a counter at
+        the strongest level available and returns `[host, count]`.
+        """
+
+    async def watch(self, command: Command) -> None:
+        """Call each named agent every `interval_s` until `unwatch`."""
+        calls = {name: self.call(name, command["op"]) for name in command["names"]}
+        self._watch = AgentProber(calls, command["interval_s"], command["ask_timeout_s"])
+        await self._watch.start(command["within_s"])
+
+    def _present_watch(self) -> AgentProber:
+        if self._watch is None:
+            raise LookupError("nothing is watched")
+        return self._watch
+
+    async def hurry(self, command: Command) -> dict[str, Any]:
+        """Call all agents continuously until each answers from a host other than `left`.
+
+        Return the time of each such answer, in monotonic nanoseconds.
+        """
+        return await self._present_watch().elsewhere(command["left"], command["within_s"])
+
+    async def watched(self, command: Command) -> dict[str, Any]:
+        """Return the counts of answers, failures and lost updates so far."""
+        return self._present_watch().seen()
+
+    async def unwatch(self, command: Command) -> dict[str, Any]:
+        """Stop watching and return the same counts as `watched`."""
+        watch, self._watch = self._present_watch(), None
+        return await watch.stop()

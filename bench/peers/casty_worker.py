@@ -16,8 +16,9 @@ from typing import Any
 import uvloop
 from casty import ActorSystem, Cluster
 
+from quorate.bench.load.failover_calls import Call
 from quorate.bench.peers import casty_actors as actors
-from quorate.bench.workers.agent_commands import AgentCommands, Call
+from quorate.bench.workers.agent_commands import AgentCommands
 from quorate.chaos.process.worker import Command, handlers_of, serve
 
 JOIN_POLL_S = 0.05

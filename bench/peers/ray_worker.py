@@ -5,7 +5,9 @@ Actors follow Ray's documentation and defaults: each is a separate process with 
 handles one call at a time. `NodeAffinitySchedulingStrategy` places them. Ray stops with this
 process and keeps its files in the harness's folder.
 
-Run by the harness, in Ray's own Python: `ray_worker.py '{"folder", "hosts"}'`.
+Run by the harness, in Ray's own Python: `ray_worker.py '{"folder", "hosts"}'`. That Python is
+too old to import quorate, so this program speaks the protocol of `chaos/process/json_lines.py`
+itself, and imports the shared load generator as a top-level module.
 """
 
 import asyncio
@@ -14,26 +16,29 @@ import json
 import os
 import signal
 import sys
+import time
 from pathlib import Path
 from typing import Any
 
 SETTINGS: dict[str, Any] = json.loads(sys.argv[1]) if len(sys.argv) > 1 else {}
+LOAD_FOLDER = str(Path(__file__).resolve().parent.parent / "load")
+sys.path.append(LOAD_FOLDER)
 if SETTINGS:
+    os.environ["PYTHONPATH"] = LOAD_FOLDER  # for the processes of the actors
     os.environ.update(RAY_USAGE_STATS_ENABLED="0", RAY_TMPDIR=SETTINGS["folder"])
     (Path(SETTINGS["folder"]) / "ray").mkdir(parents=True, exist_ok=True)
 
 import ray  # noqa: E402
+from failover_calls import Call, Command, WatchCommands  # noqa: E402
 from ray.cluster_utils import Cluster  # noqa: E402
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy  # noqa: E402
-
-from quorate.bench.workers.agent_commands import AgentCommands, Call  # noqa: E402
-from quorate.chaos.process.worker import Command, serve  # noqa: E402
 
 LOOPBACK = ("127.0.0.2", "127.0.0.3", "127.0.0.4")
 """One loopback address per node, because Ray replaces 127.0.0.1 with the external address."""
 CPUS_A_NODE = 64
 TRIES_MAX = 100
 STORE_BYTES = 100 * 1024 * 1024
+LINE_BYTES_MAX = 16 << 20
 CALLER_COMMANDS = ("watch", "hurry", "watched", "unwatch")
 
 
@@ -49,7 +54,7 @@ class Counter:
         return [self.node, self.count]
 
 
-class Caller(AgentCommands):
+class Caller(WatchCommands):
     """An async actor that generates the load of one node."""
 
     def __init__(self, hosts: dict[str, str]) -> None:
@@ -184,6 +189,36 @@ def _parents() -> dict[int, int]:
                 fields = (entry / "stat").read_text().rpartition(")")[2].split()
                 found[int(entry.name)] = int(fields[1])
     return found
+
+
+def emit(kind: str, **fields: Any) -> None:
+    with contextlib.suppress(BrokenPipeError):  # the end of the input stops this process
+        print(json.dumps({"k": kind, **fields}), flush=True)
+
+
+async def answer(handlers: dict[str, Any], command: Command) -> None:
+    began = time.monotonic()
+    try:
+        outcome = {"ok": True, "result": await handlers[command["do"]](command)}
+    except Exception as error:
+        outcome = {"ok": False, "error": type(error).__name__, "text": str(error)}
+    took_ms = round((time.monotonic() - began) * 1000, 1)
+    emit("answer", id=command.get("id"), began=began, took_ms=took_ms, **outcome)
+
+
+async def serve(handlers: dict[str, Any]) -> None:
+    """Run the harness's commands concurrently, until `stop` or the end of the input."""
+    reader = asyncio.StreamReader(limit=LINE_BYTES_MAX)
+    loop = asyncio.get_running_loop()
+    await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
+    emit("ready", pid=os.getpid())
+    running: set[asyncio.Task[None]] = set()  # `asyncio.run` cancels those that are left
+    while (line := await reader.readline()).endswith(b"\n"):
+        if (command := json.loads(line))["do"] == "stop":
+            return
+        task = loop.create_task(answer(handlers, command))
+        running.add(task)
+        task.add_done_callback(running.discard)
 
 
 def main() -> None:

@@ -5,8 +5,9 @@ import time
 from typing import Any
 
 import quorate
+from quorate.bench.load.failover_calls import Call
 from quorate.bench.workers import agent_classes as classes
-from quorate.bench.workers.agent_commands import AgentCommands, Call
+from quorate.bench.workers.agent_commands import AgentCommands
 from quorate.bench.workers.kv_commands import HostCommands
 from quorate.chaos.process.worker import Command
 

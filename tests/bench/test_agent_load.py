@@ -11,11 +11,11 @@ import pytest
 from quorate.bench.__main__ import _questions  # pyright: ignore[reportPrivateUsage]
 from quorate.bench.cases import about_agents
 from quorate.bench.cases.headline import remote_names
-from quorate.bench.load.failover_calls import AgentProber
+from quorate.bench.load.failover_calls import AgentProber, Call
 from quorate.bench.systems import AGENT_SYSTEMS, NAMES, SYSTEMS
 from quorate.bench.systems.base import Missing
 from quorate.bench.systems.peer_python import Peer, interpreter, locate
-from quorate.bench.workers.agent_commands import AgentCommands, Call
+from quorate.bench.workers.agent_commands import AgentCommands
 
 pytestmark = pytest.mark.processes
 
