@@ -8,7 +8,6 @@ Invariants:
 """
 
 import asyncio
-import inspect
 import sys
 import threading
 from collections.abc import Callable
@@ -36,6 +35,7 @@ from quorate.core.machine.shards import OTHER_COUNT, members_key
 from quorate.core.system.fence import Grant, add_grant
 from quorate.core.system.tasks import cancel_and_wait, end_tasks, resolve, start_task
 from quorate.core.values import codec
+from quorate.core.values.typed.type_hints import call_signature
 from quorate.hosts.agents.model.departure import CLEAN_UP_S
 from quorate.hosts.user_code.call_user_code import call_to_end
 
@@ -83,7 +83,7 @@ async def run_shards(
     args = () if count is None else (0,)
     commands.validate(commands.shards_exchange(name, 1 if count is None else count, 1))
     try:
-        signature = inspect.signature(function)
+        signature = call_signature(function)
         parameters = [name for name in OPTIONAL_PARAMETERS if name in signature.parameters]
         signature.bind(*args, **dict.fromkeys(parameters))
     except TypeError as error:

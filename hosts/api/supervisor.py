@@ -61,7 +61,7 @@ class Child:
     """
 
     def __init__(self, what: type[Agent] | Agent | str, **start: Unpack[Start]) -> None:
-        allowed = Start.__annotations__.keys() - {"owner", "on_orphan"}
+        allowed = Start.__optional_keys__ - {"owner", "on_orphan"}
         if unknown := start.keys() - allowed:
             raise UsageError(f"a child takes {', '.join(sorted(allowed))}, not {min(unknown)!r}")
         self.what = what

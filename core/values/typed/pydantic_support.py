@@ -1,12 +1,12 @@
 """Calls into Pydantic, which is imported only when a program uses its types. It needs 2.14."""
 
 import dataclasses
-import inspect
 import sys
 from collections.abc import Callable, Iterator
 from functools import lru_cache, partial
 from typing import Any, Final
 
+from quorate.core.values.typed.type_hints import call_signature
 from quorate.core.values.value_checks import (
     is_model,
 )
@@ -44,7 +44,7 @@ def _adapter(kind: Any) -> Any:
 def _by_name(kind: Any) -> dict[str, bool]:
     """The options that accept field names as well as aliases, unless an override lacks them."""
     is_overridden = is_model(kind) and kind.model_validate.__module__ != "pydantic.main"
-    if is_overridden and "by_name" not in inspect.signature(kind.model_validate).parameters:
+    if is_overridden and "by_name" not in call_signature(kind.model_validate).parameters:
         return {}
     return {"by_name": True, "by_alias": True}
 

@@ -161,7 +161,7 @@ def annotations_of(defined: Any) -> Mapping[str, Any]:
     """
     try:
         if isinstance(defined, type):
-            return inspect.get_annotations(defined)
+            return get_annotations(defined)
         if getattr(defined, "__annotate__", None) is not None:
             return defined.__annotations__  # a default would hide an AttributeError in one of them
         return getattr(defined, "__annotations__", None) or {}
@@ -198,11 +198,11 @@ def deferred(holder: Any, attribute: str) -> Any:
     """Return the value of a `type` statement or the bound of a type parameter.
 
     Python evaluates these when they are first read. The result is a placeholder if that fails
-    because of an undefined name.
+    because of an undefined name, or of a lazy import that cannot be resolved.
     """
     try:
         return getattr(holder, attribute)
-    except NameError as error:
+    except (NameError, ImportError) as error:
         return unresolved(error.name or holder.__name__)
 
 

@@ -4,7 +4,6 @@ Sessions arrive and return as tokens, so this host keeps no session state for a 
 """
 
 from contextlib import suppress
-from inspect import signature
 from typing import Any, Final, Literal
 
 from quorate.consistency.guarantees.session import Session
@@ -14,6 +13,7 @@ from quorate.consistency.store.store import Store
 from quorate.core.errors import Unavailable, UsageError
 from quorate.core.structures.dicts import drop_oldest
 from quorate.core.values.typed.details import EncodedValue
+from quorate.core.values.typed.type_hints import call_signature
 from quorate.core.version import PREVIOUS_RELEASE
 from quorate.hosts.server.rpc.call import Call
 from quorate.hosts.settings.roles import demand
@@ -68,7 +68,7 @@ async def _do(
         return await function(*args, **options), b"" if past is None else past.token
     except TypeError:
         try:
-            signature(function).bind(*args, **options)
+            call_signature(function).bind(*args, **options)
         except TypeError as error:
             raise UsageError(f"store {name!r}, {method}: {error}") from error
         raise

@@ -1,5 +1,7 @@
 """Agent classes for the tests."""
 
+from __future__ import annotations  # as programs may, so that string annotations are tested
+
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

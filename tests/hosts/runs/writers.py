@@ -1,5 +1,7 @@
 """Agents whose methods consist of steps, and their external side effects."""
 
+from __future__ import annotations  # as programs may, so that string annotations are tested
+
 import asyncio
 from collections import Counter
 from dataclasses import dataclass

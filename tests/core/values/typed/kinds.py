@@ -1,5 +1,7 @@
 """The classes that the tests send. They use only what the release c28c9a2 can import."""
 
+from __future__ import annotations  # as programs may, so that string annotations are tested
+
 import enum
 import itertools
 from collections.abc import Sequence

@@ -107,6 +107,18 @@ def test_an_alias_of_an_undefined_name_is_a_placeholder():
     assert signature_of(names["f"], "f").read((1, 2, PLAIN), {}) == ((1, 2, TEA), {})
 
 
+@pytest.mark.parametrize("head", ["", "from __future__ import annotations"])
+def test_a_lazy_import_is_resolved_and_a_failing_one_is_a_placeholder(head):
+    source = f"""{head}
+lazy from {__name__} import Item
+lazy from nowhere import Hidden
+type Note = Hidden
+def f(self, a: Hidden, b: Note, c: Item): ...
+"""
+    exec(source, names := {})  # tidy-ok: the definitions need globals of their own
+    assert signature_of(names["f"], "f").read((1, 2, PLAIN), {}) == ((1, 2, TEA), {})
+
+
 @pytest.mark.runner(run=run_real)
 async def test_agents_runs_and_jobs_get_their_declared_types(tmp_path):
     async def handle(item: Item, note: Hidden = None) -> str:

@@ -1,5 +1,7 @@
 """Dicts in objects keep their order and models their unset fields, and equal values still match."""
 
+from __future__ import annotations  # as programs may, so that string annotations are tested
+
 import cProfile
 import dataclasses
 import pstats

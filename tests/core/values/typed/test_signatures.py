@@ -1,5 +1,7 @@
 """Names that do not exist at run time, `*args`, `**kwargs` and generic classes."""
 
+from __future__ import annotations  # as programs may, so that string annotations are tested
+
 import functools
 from dataclasses import dataclass
 from decimal import Decimal as Number
