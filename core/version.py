@@ -2,15 +2,15 @@
 
 from typing import Final
 
-VERSION = "0.5.0"
+VERSION = "0.6.0"
 
 COMMAND_VERSION: Final = 12
 """The newest version of the log's commands. `docs/internals/formats.md` lists the versions."""
 
-PREVIOUS_RELEASE: Final = "0.4.0"
+PREVIOUS_RELEASE: Final = "0.5.0"
 """The oldest release whose hosts and clients can connect to this one."""
 
-COMMAND_VERSION_MIN: Final = 11
+COMMAND_VERSION_MIN: Final = 12
 """The command version of `PREVIOUS_RELEASE`. A group is raised to it before it serves any call."""
 
 SAFE_DEFAULTS_VERSION: Final = 12

@@ -37,7 +37,7 @@ async def _bounded(scenario: Coroutine[Any, Any, Any], timeout_s: float = SCENAR
 
 
 def lower_floor(monkeypatch, version):
-    """Let `command_version_max` keep a group at an old version, as the releases before 0.5.0 did.
+    """Let `command_version_max` keep a group at an old version, as earlier releases did.
 
     The hosts still send today's commands, so use only calls that the version supports.
     """

@@ -84,7 +84,7 @@ class Sender(quorate.Agent):
 
 
 class EventualSender(Sender):
-    """Names the defaults of 0.4.0."""
+    """Chooses speed over the safe defaults."""
 
     consistency = "eventual"
     delivery: ClassVar[dict[str, Any]] = {"delivery": "at_most_once"}

@@ -23,8 +23,7 @@ numbers in 2.
     any request -> busy (true): retry later
 
 A large state is transferred in parts, each a valid state, by `push` or `part`. The responses to
-`list` and `pull` name such states in `long` [key]. Release 0.4.0 needs two more fields: `cuts`
-(true) in `list`, in `pull` and in the response to `roots`, and `left` (0) beside `long`.
+`list` and `pull` name such states in `long` [key].
 """
 
 from array import array

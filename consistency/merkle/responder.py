@@ -107,7 +107,6 @@ class ExchangeResponder:
             "applied": applied,
             "nodes": nodes,
             "others": others,
-            "cuts": True,
         }
 
     def _nodes(self, request: Message) -> dict[str, Any]:
@@ -151,7 +150,6 @@ class ExchangeResponder:
             "upto": upto,
             "after": answer.after,
             "want": pack(answer.want),
-            "left": 0,
             "long": answer.long,
         }
 
@@ -174,7 +172,6 @@ class ExchangeResponder:
             "states": answer.states,
             "next": ended,
             "after": answer.after,
-            "left": 0,
             "long": answer.long,
         }
 

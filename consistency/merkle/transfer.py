@@ -62,7 +62,6 @@ class ListStep:
             "counts": pack(counts, "I"),
             "own": pack(own),
             "after": self._after,
-            "cuts": True,
         }
         return body, rest
 
@@ -112,7 +111,6 @@ class PullStep:
             "parts": messages.bitmap(self._partitions),
             "first": self._first,
             "after": self._after,
-            "cuts": True,
         }
         return body, PullStep(self._store, self._rest) if self._rest else None
 

@@ -27,7 +27,6 @@ from quorate.core.errors import NotCommitted, OutcomeUnknown, Overloaded, Unavai
 from quorate.core.group.idempotency import key_of
 from quorate.core.machine.limits import REQUESTS_CROWDED_RATIO, REQUESTS_SHARE_RATIO
 from quorate.core.values import codec
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 
 STORE: Final = TOGETHER + "requests."
 """The name prefix of the ID stores. There is one such store for each replica count."""
@@ -169,8 +168,7 @@ class RequestIds:
 
     def keep(self, core: Keyspace, key: str, request_id: str, result: FirstResult) -> None:
         """Store the ID. Call it in the same event loop iteration as the update."""
-        has_switched = self._plane.group.machine.command_version >= SAFE_DEFAULTS_VERSION
-        fields = [*result.version, *(result[1:] if has_switched else ())]
+        fields = [*result.version, *result[1:]]
         self._plane.replica.put(*self._place(core, key, request_id), codec.dumps(fields))
 
     async def heard(

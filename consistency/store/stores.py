@@ -42,7 +42,6 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 
 REPLICAS_MAX_HOSTS = 64
 SIBLINGS_LIMIT_VALUES = 4096
@@ -398,8 +397,7 @@ class HostStores:
         except NotFound as error:  # the requester may not know of the deletion yet
             raise NotCommitted(f"{parts.core.what(key)}: the store was just deleted") from error
         answer = [*receipt.version, list(receipt.replicas), receipt.durable, receipt.epoch]
-        has_switched = self.plane.group.machine.command_version >= SAFE_DEFAULTS_VERSION
-        return [*answer, False] if has_switched and not receipt else answer
+        return answer if receipt else [*answer, False]
 
     def statistics(self) -> dict[str, object]:
         return {

@@ -169,12 +169,9 @@ class Pages[T](Coroutine[Any, Any, Page[T]]):
                 page = await self._read(self._after, ALL_ROWS)
             except LimitExceeded as error:
                 raise too_long(self._method) from error
-            except UsageError:
-                pass  # a host of 0.4 refuses that page size; any other mistake is raised again
-            else:
-                if page.after is not None:
-                    raise too_long(self._method)
-                return page
+            if page.after is not None:
+                raise too_long(self._method)
+            return page
         whole: Page[T] = Page((), self._after)
         budget = PageBudget(ALL_ROWS)
         while whole.after is not None:

@@ -507,12 +507,11 @@ class KV:
         Raises:
             NotFound: The key does not exist, or has expired.
             Refused: The key has no TTL.
-            UsageError: `ttl` is out of range, or the cluster's upgrade is not finished.
+            UsageError: `ttl` is out of range.
             Unavailable: The cluster did not confirm the write. See the error's `outcome`.
         """
         command = commands.extend(check_text(key), (check_ttl(ttl, 0), 0), self._ns)
         with write_in_flight():
-            await self._group.require_version("kv.extend", timeout)
             index, term, answer = await self._write(
                 key, command, len(key), timeout, request_id, retry
             )

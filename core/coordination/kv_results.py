@@ -159,7 +159,8 @@ def txn_result(
                     error.outcome = "applied"  # the writes happened; only the result is missing
                 raise
         if isinstance(part, dsl.GetPrefix):
-            limit = part.limit or (None if answer[3:] else TXN_RANGE_KEYS_MAX)  # see `downgrade`
+            # A host of 0.5.0 cuts the range while its group is at command version 11.
+            limit = part.limit or (None if answer[3:] else TXN_RANGE_KEYS_MAX)
             after = row[-1][0] if len(row) == limit else None
             found.append(Page(records_of(row), after, receipt.revision + 1))
         elif isinstance(part, dsl.Get):

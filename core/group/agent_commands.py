@@ -19,7 +19,6 @@ from quorate.core.machine.agents.agent_commands import Mark, Mode, Write
 from quorate.core.machine.commands import Policy, with_uploads
 from quorate.core.machine.records import AgentRecord
 from quorate.core.values import codec
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 
 _WHY_FENCED: Final = {
     "stale_epoch": "it has another epoch now",
@@ -188,10 +187,7 @@ class Bindings:
         for ns, key, value, _ in writes:
             size_bytes += len(ns) + len(key) + (0 if value is None else len(value))
         group, sent = self._group, writes
-        if (
-            size_bytes > INLINE_WRITES_BYTES_MAX
-            and group.machine.command_version >= SAFE_DEFAULTS_VERSION
-        ):
+        if size_bytes > INLINE_WRITES_BYTES_MAX:
             left = group.large.countdown(timeout)
             sent = await group.large.upload(codec.dumps(writes), left())
             uploads, size_bytes, timeout = (*uploads, sent), len(sent), left()

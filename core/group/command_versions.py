@@ -15,11 +15,10 @@ from contextlib import suppress
 from typing import Any, Final, Protocol
 
 from quorate.core.calls.retry import Backoff
-from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError, Unsupported
+from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError
 from quorate.core.group.signals import Signal
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.machine import commands, results
-from quorate.core.machine.downgrade import downgrade
 from quorate.core.machine.machine import Machine
 from quorate.core.system.clock import Clock
 from quorate.core.values import codec
@@ -27,7 +26,6 @@ from quorate.core.version import (
     COMMAND_VERSION,
     COMMAND_VERSION_MIN,
     PREVIOUS_RELEASE,
-    SAFE_DEFAULTS_VERSION,
     VERSION,
 )
 from quorate.core.wire.mesh_interface import Links
@@ -228,21 +226,8 @@ class CommandVersions:
         fences: Sequence[bytes],
     ) -> bytes:
         """Encode a batch that this host proposes."""
-        version = self._group.machine.command_version
-        if version < SAFE_DEFAULTS_VERSION:
-            batch = [(command[0], *downgrade(command[1:])) for command in batch]
-            fences = ()
-        version = max(self._batch_version, version)
+        version = max(self._batch_version, self._group.machine.command_version)
         return commands.encode_batch(session, ack_low, batch, version, fences)
-
-
-def check_upgraded(machine: Machine, what: str) -> None:
-    """Raise `Unsupported` for `what` while a member may run the previous release."""
-    if machine.command_version < SAFE_DEFAULTS_VERSION:
-        raise Unsupported(
-            f"{what} needs command version {SAFE_DEFAULTS_VERSION}, but the cluster uses "
-            f"{machine.command_version}: upgrade every host, and run `quorate upgrade finalize`"
-        )
 
 
 def why_too_old(peer: str, about: PeerMetadata) -> str:

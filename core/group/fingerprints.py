@@ -25,7 +25,7 @@ FINGERPRINT: Final = "r"
 CALLER: Final = "w"
 """The key of `caller()` in the options of a message, and in the context of a client's call."""
 UNKNOWN_CALLER: Final = b"?"
-"""Its requests get no fingerprint. A process of the previous release may be retrying anything."""
+"""Its requests get no fingerprint. An unidentified caller may be retrying anything."""
 
 _attempts_begun = WeakKeyDictionary[asyncio.AbstractEventLoop, int]()
 

@@ -25,7 +25,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group import wait_queue
 from quorate.core.group.cluster_time import ASK_TIME, ClusterTime, ClusterTimers
-from quorate.core.group.command_versions import CommandVersions, check_upgraded
+from quorate.core.group.command_versions import CommandVersions
 from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.disk_full_results import RemoteResults
@@ -51,7 +51,7 @@ from quorate.core.machine.watches import Space
 from quorate.core.system.clock import Clock, Scheduler
 from quorate.core.system.fence import current_fence
 from quorate.core.telemetry.error_logging import FailureLog, PersistentErrors
-from quorate.core.version import COMMAND_VERSION_MIN, SAFE_DEFAULTS_VERSION
+from quorate.core.version import COMMAND_VERSION_MIN
 
 UPKEEP_TIMEOUT_S = 5.0
 
@@ -205,7 +205,7 @@ class Group:
             try:
                 if fence is None:
                     pending = self.submitter.submit_nowait(command, size_bytes, seconds)
-                elif fence.lost is None or self._may_be_repeat(command):
+                elif fence.lost is None or is_repeatable(command):  # a repeat gets its first result
                     pending = self.submitter.submit_nowait(
                         command, size_bytes, seconds, fence.claims
                     )
@@ -225,15 +225,6 @@ class Group:
             del pending  # it holds the error, whose traceback holds this frame
             if fence is not None:
                 fence.end()
-
-    def _may_be_repeat(self, command: Command) -> bool:
-        """Return whether to ask the group for the first result of a write whose lock is lost."""
-        return self.machine.command_version >= SAFE_DEFAULTS_VERSION and is_repeatable(command)
-
-    async def require_version(self, what: str, timeout: float | None) -> None:
-        """Raise `Unsupported` for `what` unless the group has left the previous release."""
-        if self.machine.command_version < SAFE_DEFAULTS_VERSION:  # this host may only be behind
-            check_upgraded(await self.read_point("linearizable", timeout), what)
 
     async def read_point(self, level: str, timeout: float | None) -> Machine:
         """Return the state machine once it can serve a read at this level.

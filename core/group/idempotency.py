@@ -28,7 +28,6 @@ from quorate.core.machine.machine import Machine
 from quorate.core.system.clock import Clock, Scheduler
 from quorate.core.values import codec
 from quorate.core.values.value_checks import check_text
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 
 REQUEST_ID_CHARS_MAX: Final = 256
 RECENT_REQUESTS_MAX: Final = 4096
@@ -242,14 +241,6 @@ class HostIdempotentProposer(IdempotentProposer):
     def __init__(self, group: IdempotencyGroup) -> None:
         super().__init__(group, self.forget)
         self._group = group
-
-    def fingerprint(
-        self, scope: str, request_id: str, intent: object, caller: bytes | None = None
-    ) -> bytes:
-        """Return none during a rolling upgrade, where any request is taken for a repeat."""
-        if self._group.machine.command_version < SAFE_DEFAULTS_VERSION:
-            return b""
-        return super().fingerprint(scope, request_id, intent, caller)
 
     def forget(self, keys: list[bytes]) -> None:
         """Start to delete the records of requests."""

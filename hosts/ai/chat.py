@@ -182,7 +182,7 @@ class Chat(Agent):
     _args_advice = "change the settings of a chat with configure()"
     kind = "quorate.ai:Chat"
     consistency: ClassVar[PlainLevel | None] = "strong"
-    """The default level of writes to `self.state`, also during a rolling upgrade."""
+    """The default level of writes to `self.state`."""
 
     def __init_subclass__(cls) -> None:
         super().__init_subclass__()

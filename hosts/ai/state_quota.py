@@ -9,7 +9,6 @@ Invariant: room is made only before an answer reads the log, while no other answ
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import LimitExceeded
-from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.state.internal_api import delete_events, size_after_turn
 from quorate.hosts.ai.conversation import Conversation, Entry
 from quorate.hosts.ai.files import FILES
@@ -39,10 +38,6 @@ class Room:
         self.exchange_bytes_max = min(EXCHANGE_BYTES_MAX, self.bytes_max // 4)
         reserved = self.exchange_bytes_max + min(SPARE_BYTES_MAX, self.bytes_max // 8)
         self.usable_bytes = self.bytes_max - reserved
-
-    @property
-    def _deletes_max(self) -> int:
-        return min(DELETES_MAX, self._state.begin(current_turn.get()).limits.writes_max // 3)
 
     async def missing_bytes(self, files_bytes: int) -> int:
         """In a turn: return what must be freed for an answer whose question has such files."""
@@ -87,11 +82,11 @@ class Room:
         empty.stored = old.stored
         if old.stored or old.base(0) != empty.base(0):
             return await self._rebase(empty, 0)
-        keys = [key for key in await self._state.keys(limit=self._deletes_max) if key != BASE]
+        keys = [key for key in await self._state.keys(limit=DELETES_MAX) if key != BASE]
         return bool(keys) and await self._delete(keys)
 
     async def _delete(self, keys: list[str]) -> bool:
-        for key in keys[: self._deletes_max]:
+        for key in keys[:DELETES_MAX]:
             await self._state.delete(key, consistency="strong")
         return True
 
@@ -112,7 +107,7 @@ class Room:
     async def _sweep(self) -> bool:
         ranges: list[Any] = [list(one) for one in await self._state.get(UNSWEPT, default=[])]
         numbers: list[int] = []
-        while ranges and len(numbers) < self._deletes_max:
+        while ranges and len(numbers) < DELETES_MAX:
             numbers.append(ranges[0][0])
             ranges[0][0] += 1
             if ranges[0][0] > ranges[0][1]:

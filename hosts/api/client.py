@@ -356,7 +356,7 @@ class Client(ABC):
 
         Raises:
             UsageError: The store is one of quorate's own.
-            Unavailable: No majority answered in time, or an upgrade is not finalized.
+            Unavailable: No majority answered in time.
         """
         reply = await self.request(
             "stores.drop", store=name, timeout=timeout, request_id=request_id

@@ -41,8 +41,7 @@ GONE: Final = "agent.gone"
 STATE: Final = "agent.state"
 SETTINGS: Final = "agent.settings"
 IS_STORED: Final = True
-"""The last argument of `SETTINGS` and `DRAIN` after an override was stored. Without it, a host
-of 0.4.0 stores the override itself."""
+"""The last argument of `SETTINGS`. Without it, a host of 0.5.0 does not wait for the override."""
 GONE_TIMEOUT_S: Final = 5.0
 MAILBOX_SHOWN_MESSAGES: Final = 100
 ASK_SHARE_RATIO: Final = 0.9
@@ -265,8 +264,7 @@ class AgentRpc(TaskOwner):
         until = self._now() + int(args[1]) / 1000
 
         async def work() -> bool:
-            if IS_STORED in args[2:]:
-                await self.catch_up(until)
+            await self.catch_up(until)
             await self.parts.lease.tell(self._left_s(until))
             return True
 
@@ -284,7 +282,7 @@ class AgentRpc(TaskOwner):
         with OutcomeTracker(may_be_applied=True):  # the host stays marked as draining
             if host == self._host_id:
                 return await self.drainer.run(until)
-            moved = int(await self._ask(host, DRAIN, [self._left_ms(until), IS_STORED], until))
+            moved = int(await self._ask(host, DRAIN, [self._left_ms(until)], until))
             await self.catch_up(until)
         return moved
 

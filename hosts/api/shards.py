@@ -215,7 +215,7 @@ class _Member:
         stays = not self._leaving.is_set()
         command = commands.shards_exchange(plan.name, plan.count, lease.id, owner, released, stays)
         _, term, answer = await group.propose(command, 256 + 16 * len(released), None)
-        if answer == results.NOT_HOLDER:  # see `downgrade`
+        if answer == results.NOT_HOLDER:  # from a host of 0.5.0 at command version 11
             raise NotCommitted(
                 "it starts once all hosts are upgraded, and the upgrade is finalized"
             )

@@ -88,7 +88,7 @@ async def status(args: argparse.Namespace, client: AdminClient) -> int:
         found = {host["id"]: host for host in verdict["hosts"]}
         for member in body["members"]:
             member.update(found.get(member["id"], ()))
-    with suppress(Problem):  # A host of the previous release has no such resource.
+    with suppress(Problem):  # The rest of the status is most needed when this call fails.
         body["shards"] = (await client.ask("GET", "/v1/shards"))["groups"]
     echo(json_text(body) if args.json else tables.status(body))
     return 0 if works or args.json else 1

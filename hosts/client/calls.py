@@ -17,7 +17,6 @@ from quorate.core.group import fingerprints
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.telemetry import tracing
 from quorate.core.values.value_checks import writable
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.activation.priority_mailbox import rank_in
 from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
@@ -43,12 +42,8 @@ from quorate.hosts.agents.model.durable_message import RETRY, WHY_CHARS_MAX, ret
 from quorate.hosts.agents.model.envelope import decode_call, encode_call
 from quorate.hosts.agents.model.generators import STREAM
 from quorate.hosts.agents.model.message import (
-    IMPLICIT,
     MESSAGE_BYTES,
-    OWNER,
     PATIENT,
-    RECEIPT,
-    RETRY_ID,
     TELL_KEPT_S,
     WAIT_S,
     WAITING_BYTES_MAX,
@@ -189,14 +184,6 @@ class RemoteCalls:
         target, method, args, kwargs, options = call
         options, known = split_type_info(options, args, kwargs)
         travel = {key: value for key, value in options.items() if key not in KEPT_HERE}
-        host = self._link.connection
-        if OWNER in travel and host and host.command_version < SAFE_DEFAULTS_VERSION:
-            if travel.pop(IMPLICIT, None):  # such a host would keep the result of a read
-                del travel["request_id"]
-            if RETRY_ID in travel:
-                travel["request_id"] = travel.pop(RETRY_ID)
-            del travel[OWNER]
-            travel.pop(RECEIPT, None)
         wait_s = travel.pop(WAIT_S, 0)
         if travel.pop(PATIENT, False):
             travel[PATIENT_OPTION] = int(1000 * min(max(0, wait_s), TIMEOUT_MAX_S))

@@ -37,14 +37,12 @@ from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.fenced_commands import is_fenced
 from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.transport import TIMEOUT_MAX_S
-from quorate.core.machine.downgrade import downgrade
 from quorate.core.system.clock import Clock, Scheduler, fresh_random
-from quorate.core.system.fence import LOST, current_fence
+from quorate.core.system.fence import current_fence
 from quorate.core.system.forks import keep_loop_from_children, tell_children
 from quorate.core.system.tasks import cancel_and_wait, start_task
 from quorate.core.telemetry import tracing
 from quorate.core.values import codec
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.client import frames
 from quorate.hosts.client.admission import ticket_of
 from quorate.hosts.client.dial import Connection, Dialler, identity_of
@@ -500,7 +498,7 @@ class ClusterLink:
         """Return the frames of the next message. Their calls then count as sent."""
         batch: list[frames.Request] = []
         size_bytes = 0
-        while len(batch) < connection.frames_max and size_bytes < frames.BATCH_BYTES:
+        while len(batch) < frames.BATCH_FRAMES_MAX and size_bytes < frames.BATCH_BYTES:
             if connection.notes:
                 batch.append(connection.notes.popleft())
             elif connection.leaving.is_set() or not (call := self._take_next(connection)):
@@ -513,11 +511,8 @@ class ClusterLink:
     def _start(self, connection: Connection, id_: int, body: bytes) -> frames.Request | None:
         """Mark a call as sent and return its frame, or fail a call that must not be sent."""
         exchange, now = self._open[id_], self.loop.time()
-        is_old = connection.command_version < SAFE_DEFAULTS_VERSION
         if exchange.name not in connection.calls:
             return exchange.fail(connection.explain(Unsupported(f"{exchange.what} was not sent")))
-        if is_old and exchange.fence == LOST:  # that host would apply the write
-            return exchange.fail(LockLost(f"{exchange.what} was not sent"))
         # The shared timer is coarse. A timeout of 0 still gets one try, as on a host.
         if exchange.until <= now and exchange.until != exchange.made_at:
             return exchange.fail(self.unsent_error(exchange))
@@ -529,12 +524,9 @@ class ClusterLink:
         exchange.on_sent()
         self._sent_on[id_] = connection
         self._sent_bytes += len(body)
-        if is_old and exchange.name == frames.PROPOSE:
-            body = pack((downgrade(unpack(body)[0]),), exchange.what)
         left_ms = int(1000 * min(max(0, exchange.until - now), TIMEOUT_MAX_S))
-        fence = b"" if is_old else exchange.fence
         return frames.Request(
-            frames.CALL, id_, left_ms, exchange.name, body, exchange.carried, fence
+            frames.CALL, id_, left_ms, exchange.name, body, exchange.carried, exchange.fence
         )
 
     async def _feel(self, connection: Connection) -> Connection:

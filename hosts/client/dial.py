@@ -32,13 +32,13 @@ from quorate.core.errors import (
 )
 from quorate.core.system import platform
 from quorate.core.values import typed
-from quorate.core.version import COMMAND_VERSION_MIN, PREVIOUS_RELEASE, VERSION
+from quorate.core.version import PREVIOUS_RELEASE, VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.dialler import NEXT_ADDRESS_S, Resolver, family_of, new_socket
 from quorate.core.wire.tls import explain_failures
 from quorate.hosts.client import frames
 from quorate.hosts.client.auth_failures import RejectedHosts
-from quorate.hosts.client.values import as_cbor, pack, unpack
+from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.settings.value_checks import checked_path, refuse_credentials
 
 CLOSE_S = 0.2
@@ -47,8 +47,9 @@ LEARNED_ADDRESSES_MAX = 64
 REFUSALS = {
     401: "the token is missing or was rejected: get a valid admin token, and pass it as token=",
     403: "it has no admin token, and serves loopback names only",
-    404: f"it is not a quorate host, or runs a release before {PREVIOUS_RELEASE}",
-    400: f"it does not speak {frames.PROTOCOL}: use the release that the hosts have",
+    404: "it is not a quorate host, or its release is too old to serve clients",
+    400: f"it does not speak {frames.PROTOCOL}: upgrade the hosts to {PREVIOUS_RELEASE} or later, "
+    "or use the release that they have",
 }
 
 
@@ -135,11 +136,8 @@ class Connection:
     def __init__(self, address: Address, ws: aiohttp.ClientWebSocketResponse) -> None:
         self.address = address
         self._ws = ws
-        self.frames_max = frames.batch_frames_max(ws.protocol)
         self.host_id = self.cluster = ""
         self.release = ""
-        self.command_version = COMMAND_VERSION_MIN
-        """The newest command version that the host supports."""
         self.calls_max = frames.CALLS_MAX
         self.calls = frozenset[str]()
         """The calls that the host has announced."""
@@ -158,7 +156,7 @@ class Connection:
         self.has_peers = False
         """Whether the host's group has other members."""
         self.is_deliberate = True
-        """Whether an operator began the host's group. A host of 0.4.0 does not say."""
+        """Whether an operator began the host's group."""
         self.leaving = asyncio.Event()
         self.silent = asyncio.Event()
         """Set while a pulse is overdue and nothing else arrives either."""
@@ -185,11 +183,9 @@ class Connection:
         return unpack(replies[0].body)
 
     async def send(self, batch: list[frames.Request]) -> None:
-        """Send up to `frames_max` frames in one message. Raises `OSError`."""
+        """Send up to `BATCH_FRAMES_MAX` frames in one message. Raises `OSError`."""
         self.frames_sent += len(batch)
-        if self._ws.protocol != frames.PROTOCOL:
-            batch[0].body = as_cbor(batch[0].body)
-        await self._ws.send_bytes(frames.write(batch, self._ws.protocol))
+        await self._ws.send_bytes(frames.write(batch))
 
     async def receive(self) -> list[frames.Reply]:
         """Return the replies in the next message, and handle its notices.
@@ -200,7 +196,7 @@ class Connection:
         if message.type is not aiohttp.WSMsgType.BINARY:
             raise ConnectionError("the connection ended")
         replies: list[frames.Reply] = []
-        for reply in frames.read_replies(message.data, self._ws.protocol):
+        for reply in frames.read_replies(message.data):
             self.revision = max(self.revision, reply.revision)
             self.applied_index = reply.applied_index
             if reply.kind == frames.HEARTBEAT:  # it does not prove that the host hears this client
@@ -218,10 +214,8 @@ class Connection:
                 about = typed.read(unpack(reply.body), dict[str, Any], "an announcement")
                 self.release = typed.read(about.get("release"), str, "a release")
                 self.calls = frozenset(typed.read(about.get("calls"), list[str], "the calls"))
-                self.calls_max = typed.read(about.get("calls_max", self.calls_max), int, "a limit")
-                version = about.get("commands", self.command_version)
-                self.command_version = typed.read(version, int, "a command version")
-                self.is_deliberate = typed.read(about.get("deliberate", True), bool, "a flag")
+                self.calls_max = typed.read(about.get("calls_max"), int, "a limit")
+                self.is_deliberate = typed.read(about.get("deliberate"), bool, "a flag")
             else:
                 self.grace_s = typed.read(unpack(reply.body), float, "a grace period")
                 self.leaving.set()
@@ -269,7 +263,6 @@ class Dialler:
                 "token= must be an admin token of the hosts, as a single line of text"
             )
         self._headers = {} if token is None else {"Authorization": f"Bearer {token.strip()}"}
-        self._headers |= frames.NOTICE_HEADERS
         name = quote(process_name(), errors="replace")
         self._headers[frames.CLIENT_HEADER] = f"{VERSION} {name}"
         ca = ca and checked_path(ca, "ca=")  # An empty string selects the system's authorities.
@@ -403,7 +396,7 @@ class Dialler:
             self._tls = _system_tls_context(None)
         ws = await self._http.ws_connect(
             f"{'https' if address.tls else 'http'}://{address}{frames.PATH}",
-            protocols=frames.PROTOCOLS,
+            protocols=(frames.PROTOCOL,),
             headers=self._headers,
             ssl=self._tls or True,
             server_hostname=address.name if address.tls else None,
@@ -491,7 +484,7 @@ async def _no_redirect(
 def _check_release(release: str) -> None:
     if not frames.is_supported(release):
         raise _HostTooOld(
-            f"it runs quorate {release or '0.1.0'}, which is too old for a client of {VERSION}: "
+            f"it runs quorate {release or '?'}, which is too old for a client of {VERSION}: "
             f"upgrade the hosts to {PREVIOUS_RELEASE} or later"
         )
 

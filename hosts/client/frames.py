@@ -12,15 +12,12 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from quorate.core.values import codec
 from quorate.core.values.codec import Malformed
 from quorate.core.version import PREVIOUS_RELEASE
 
 PATH: Final = "/v1/client"
 PROTOCOL: Final = "quorate.2"
 """The WebSocket subprotocol, in which a message is a MessagePack list of frames."""
-PROTOCOLS: Final = (PROTOCOL, "quorate.1.large", "quorate.1")
-"""Release 0.4.0 speaks the others, in which a message is one frame in CBOR."""
 
 BODY_BYTES_MAX: Final = 33 << 20
 """Room for the largest arguments or result of a call."""
@@ -47,8 +44,6 @@ HOSTS, LEAVING = 8, 9
 LEAVING: the seconds for which the member still answers; further calls should go elsewhere."""
 HEARTBEAT = 10
 """A notice that the host can serve. It spares an idle client its next pulse."""
-NOTICE_HEADERS: Final = {"Quorate-Notices": "1", "Quorate-Heartbeats": "1"}
-"""A host of 0.4.0 sends notices only to a client that sends these."""
 CLIENT_HEADER: Final = "Quorate-Client"
 """The client's release, a space, and its percent-encoded name."""
 ABOUT = 11
@@ -76,8 +71,7 @@ class Request(Struct, array_like=True, gc=False):
     carried: Annotated[bytes, Meta(max_length=CARRIED_BYTES_MAX)] = b""
     """For CALL, the trace context (see `core/telemetry/tracing.py`)."""
     fence: bytes = b""
-    """For CALL, the claims on which its writes depend (see `core/system/fence.py`). Empty for a
-    host of 0.4.0."""
+    """For CALL, the claims on which its writes depend (see `core/system/fence.py`)."""
 
 
 class Reply(Struct, array_like=True, gc=False):
@@ -90,18 +84,16 @@ class Reply(Struct, array_like=True, gc=False):
     body: bytes
 
 
-def _reader[F: (Request, Reply)](kind: type[F]) -> Callable[[Any, str | None], list[F]]:
-    """Return a function from a message and its protocol to its frames. It raises `Malformed`."""
+def _reader[F: (Request, Reply)](kind: type[F]) -> Callable[[Any], list[F]]:
+    """Return a function from a message to its frames. It raises `Malformed`."""
     batch: Any = Annotated[list[kind], Meta(max_length=BATCH_FRAMES_MAX)]
     decode = msgspec.msgpack.Decoder[list[F]](batch).decode
 
-    def read(data: Any, protocol: str | None) -> list[F]:
+    def read(data: Any) -> list[F]:
         try:
-            if protocol == PROTOCOL:
-                return decode(data)
-            return [msgspec.convert(codec.loads(data, depth_max=2), kind, builtin_types=(bytes,))]
+            return decode(data)
         except (msgspec.DecodeError, TypeError, ValueError, RecursionError) as error:
-            raise Malformed(f"this is not a message of {protocol}: {error}") from error
+            raise Malformed(f"this is not a message of {PROTOCOL}: {error}") from error
 
     return read
 
@@ -110,17 +102,9 @@ read_requests: Final = _reader(Request)
 read_replies: Final = _reader(Reply)
 
 
-def batch_frames_max(protocol: str | None) -> int:
-    """Return how many frames a message can carry."""
-    return BATCH_FRAMES_MAX if protocol == PROTOCOL else 1
-
-
-def write(batch: Sequence[Request] | Sequence[Reply], protocol: str | None) -> bytes:
-    """Encode a message with `batch_frames_max` frames at most."""
-    if protocol == PROTOCOL:
-        return msgspec.msgpack.encode(batch)
-    fields = msgspec.structs.astuple(*batch)
-    return codec.dumps(fields[: 6 if any(fields[5:6]) else 5])  # 0.4.0 knows no fence
+def write(batch: Sequence[Request] | Sequence[Reply]) -> bytes:
+    """Encode a message with `BATCH_FRAMES_MAX` frames at most."""
+    return msgspec.msgpack.encode(batch)
 
 
 def is_supported(release: str) -> bool:

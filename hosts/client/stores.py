@@ -9,7 +9,6 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from quorate.consistency.guarantees.levels import default_level
 from quorate.consistency.guarantees.session import Session
 from quorate.consistency.guarantees.tokens import check_shape
 from quorate.consistency.replica.definitions import check_key, check_store_name
@@ -148,13 +147,9 @@ class RemoteStore(Store):
     def _call(
         self, carry: Callable[..., Awaitable[Any]], name: str, options: dict[str, Any], *call: Any
     ) -> Awaitable[Any]:
-        settings = self._settings
-        if self._defaults.is_implicit:  # the previous release has another default
-            weak = "eventual" in (default_level(settings), default_level(options))
-            settings = {**settings, "consistency": "eventual" if weak else "strong"}
-
         def send(left_s: float, token: bytes | None) -> Awaitable[Any]:
-            return carry(name, left_s, (self.name, settings, token), *call, list(options.items()))
+            where = self.name, self._settings, token
+            return carry(name, left_s, where, *call, list(options.items()))
 
         return in_session(self._transport, options, send)
 

@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
-from quorate.consistency.guarantees.levels import default_level
 from quorate.consistency.store.receipts import Receipt
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import Compacted
@@ -55,8 +54,6 @@ class RemoteTopicService:
         return answer
 
     async def publish(self, topic: TopicRef, draft: Draft, update: dict[str, Any]) -> Receipt:
-        # Without a level, a host of the previous release would publish as `eventual`.
-        update["consistency"] = update.get("consistency") or default_level(update)
         write = writer_for(self._transport, update)
         send = partial(self._call, write, "topic.publish", topic)
         answer = await in_session(

@@ -102,9 +102,6 @@ class RemoteTransport:
         """Return 0, which the host replaces by its time."""
         return 0
 
-    async def require_version(self, what: str, timeout: float | None) -> None:
-        """Do nothing, because the host checks each command."""
-
     async def propose(
         self, command: commands.Command, size_bytes: int, timeout: float | None
     ) -> Applied:

@@ -4,9 +4,8 @@ Decoding creates only the classes in `RECORDS` and `core.errors`. Every non-scal
 [tag, parts...], so a user's value is never mistaken for a record.
 
 That form is written as MessagePack, which is several times faster than CBOR. A body is CBOR if it
-goes to a peer of 0.4.0, or has an error or an integer that MessagePack cannot represent. The most
-frequent bodies have only scalars and sequences. They are *untagged*, and their tuples arrive as
-lists.
+has an error or an integer that MessagePack cannot represent. The most frequent bodies have only
+scalars and sequences. They are *untagged*, and their tuples arrive as lists.
 """
 
 from contextlib import suppress
@@ -81,12 +80,10 @@ _decode_kv_records = msgspec.msgpack.Decoder(list[KvRecord]).decode
 _new_kv_record = maker(KvRecord)
 
 
-def pack(value: object, what: str, *, is_compact: bool = True, is_untagged: bool = False) -> bytes:
+def pack(value: object, what: str, *, is_untagged: bool = False) -> bytes:
     """Encode a body. Raises `UsageError`, or `LimitExceeded` with `what` in its message."""
     try:
-        if not is_compact:
-            body = codec.dumps(_packed(value, 0, False))
-        elif is_untagged:
+        if is_untagged:
             body = _UNTAGGED + _encode(value)
         else:
             body = _COMPACT + _encode(_packed(value, 0, True))
@@ -98,13 +95,6 @@ def pack(value: object, what: str, *, is_compact: bool = True, is_untagged: bool
             "between a client and a host; for a list, give a smaller limit="
         )
     return body
-
-
-def as_cbor(body: bytes) -> bytes:
-    """Convert the arguments of a call for a host of 0.4.0."""
-    if body.startswith(_UNTAGGED):
-        return pack(tuple(unpack(body)), "a call", is_compact=False)
-    return codec.dumps(_decode(body)[0]) if body.startswith(_COMPACT) else body
 
 
 def _has_parts(kind: type) -> bool:
@@ -145,8 +135,6 @@ def _packed(value: Any, depth: int, is_compact: bool) -> Any:
     if kind is DecodedValue:
         return ["value", value.data, "marked"]
     if kind is EncodedValue:
-        if not is_compact:  # a peer of 0.4.0 would disconnect over an unreadable value
-            codec.read_value(value.data, "the value")
         return ["value", value.data, ENCODED]
     return ["value", codec.encode_value(value)]
 

@@ -56,7 +56,6 @@ async def fence_of(
     if (outer := current_fence.get()) and outer.current(group):
         # A client would take a refusal for the loss of its own lock.
         raise UsageError(f"this write is fenced by its block, so it cannot also name a {kind}")
-    await group.require_version(f"a write that names a {kind}", call.timeout)
     grant = Grant(LOST, f"{kind} {name!r} with token {request.token}", group)
     # A stale match is harmless, because the state machine decides. A stale mismatch is not.
     for level in ("local", "linearizable"):

@@ -115,7 +115,7 @@ async def _if_unchanged(
     from quorate.hosts.queues.job import revision_of
 
     async def work(timeout: float) -> bool:
-        # The command checks again, atomically, but not in a group at the previous command version.
+        # The command checks the revision again, atomically.
         job = await _job(call, request)
         if revision_of(job) > (request.revision or 0) or job.status == "done":
             raise Refused(f"job {job.id!r} has changed, and is now {job.status}; nothing was done")

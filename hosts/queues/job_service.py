@@ -36,7 +36,6 @@ from quorate.core.machine.jobs.queue import Waiter
 from quorate.core.machine.large_values import is_reference
 from quorate.core.system.clock import countdown
 from quorate.core.telemetry.error_logging import RepeatFilter
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.queues.waits import Waits
@@ -378,7 +377,7 @@ class Jobs:
         }
         if row.key:
             view["key"] = row.key
-        if row.status == "running" and self._group.machine.command_version >= SAFE_DEFAULTS_VERSION:
+        if row.status == "running":
             view["put_us"] = row.at_us
         if row.deaths:
             is_suspect = row.is_suspect(self._group.machine.jobs.rules(queue).of_stage(row.stage))

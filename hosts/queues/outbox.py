@@ -22,7 +22,6 @@ from quorate.core.machine.jobs.job_commands import BYTES_MAX, JOBS_MAX, OUTBOX, 
 from quorate.core.machine.large_values import is_reference
 from quorate.core.system.tasks import start_task
 from quorate.core.values import codec
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.activation.activation import activation_of, strong_turn
 from quorate.hosts.agents.messaging.options import DELIVERIES
 from quorate.hosts.agents.model.leader_task import LeaderTask
@@ -165,11 +164,6 @@ class JobOutbox(LeaderTask):
     def unset(self, queue: str, given: dict[str, Any]) -> dict[str, Any]:
         """Return the given options that the queue lacks, because it was deleted."""
         return self._group.machine.jobs.unset(queue, given)
-
-    @property
-    def takes_ids(self) -> bool:
-        """Whether a job with the caller's own ID can be part of a commit."""
-        return self._group.machine.command_version >= SAFE_DEFAULTS_VERSION
 
     async def stored(
         self, turn: Turn, ref: QueueRef, values: Mapping[str, bytes], change: WriteKeywords

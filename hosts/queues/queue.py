@@ -410,11 +410,6 @@ class Queue(Generic[V]):
         left_s = self._transport.seconds(change.get("timeout"))
         named = change.get("request_id")
         jobs: dict[str, Job[V]] = {}
-        if named is not None and not outbox.takes_ids:
-            raise UsageError(
-                f"queue {self.name!r}: a job that is committed with the turn takes no request ID "
-                "until all hosts are upgraded"
-            )
         self._unsaid = self._unsaid or outbox.unset(self.name, self._rules)
         await self._declare_rules(left_s)
         stored = await outbox.stored(turn, self._ref, values, change)

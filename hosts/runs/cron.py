@@ -34,7 +34,7 @@ STEPS_MAX: Final = {"weekday": 7, "month": 12, "day": 31, "hour": 24, "minute": 
 _TO_SUNDAY: Final = re.compile(r"(?i)\b([1-7]|mon|tue|wed|thu|fri|sat)-(?:sun|0)\b(?=\S*\s*$)")
 
 
-def basic_form(line: str) -> str:
+def _basic_form(line: str) -> str:
     """Rewrite a nickname or a range that ends on Sunday in the syntax that cronsim reads."""
     return NICKNAMES.get(line.strip().lower()) or _TO_SUNDAY.sub(r"\1-7", line)
 
@@ -87,7 +87,7 @@ def _by_cron(line: str, zone: ZoneInfo, now_s: int) -> int:
     try:
         if len(line) > LINE_CHARS_MAX:
             raise CronSimError(f"more than {LINE_CHARS_MAX} characters")
-        if "@" in (basic := basic_form(line)):
+        if "@" in (basic := _basic_form(line)):
             raise CronSimError(f"the nicknames are {', '.join(NICKNAMES)}")
         # cronsim gets times without a zone: its own daylight saving rule depends on whether a
         # field starts with a star, so that `*/2` and `0-23/2` would differ.

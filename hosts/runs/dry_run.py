@@ -44,7 +44,7 @@ async def dry_run(
     body = Body(
         cls, id_, run, steps, asyncio.get_running_loop().time, None, partial(loaded, machine)
     )
-    body.record_plain_calls(machine, None)
+    body.record_plain_calls(None)
     try:
         return (await shield(body.start(agent, nullcontext()))).mismatch, body.warning
     finally:

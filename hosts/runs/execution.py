@@ -245,7 +245,7 @@ class RunExecution:
             self._known_patches,
         )
         executor.sequencer = body.sequencer
-        body.record_plain_calls(self._group.machine, self._group)
+        body.record_plain_calls(self._group)
         if live is not None:
             body.calls.children = self._work.children
             self._work.children.moved_to = body.calls.moved_to

@@ -18,7 +18,6 @@ from quorate.core.errors import NotFound, Refused, Timeout, UsageError
 from quorate.core.machine import commands
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.values import codec
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.agents.model.transactions import same_revision, still_absent, transact
@@ -159,8 +158,6 @@ class Schedules(LeaderTask):
         """Return the row with its first time. Raises `UsageError`."""
         row = times.first(row, self._read_clocks())
         if isinstance(row.every, str):
-            if self._group.machine.command_version < SAFE_DEFAULTS_VERSION:  # any host may lead
-                return row._replace(every=cron.basic_form(row.every))
             cron.check_steps(row.every)
         return row
 

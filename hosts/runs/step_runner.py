@@ -26,7 +26,6 @@ from quorate.core.group.fingerprints import attempting, current_attempt
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.system.tasks import resolve, shield
 from quorate.core.telemetry import tracing
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.model.durable import answer_methods, request_id
 from quorate.hosts.agents.model.envelope import error_parts, shortened_trace, writable
 from quorate.hosts.agents.model.log_context import working
@@ -385,7 +384,7 @@ class StepRunner:
         voice = StepOutput(self.pieces, name)
         reads = StepReads(self._activation, {})
         attempt = IdempotentAttempt(self._journal.owner, id_)
-        attempt.is_over = job.call.is_internal or not self._has_safe_defaults()
+        attempt.is_over = job.call.is_internal
         tokens = (
             *(current_run.set(None), current_voice.set(voice.emit), request_id.set(id_)),
             current_step.set((self.children, job, voice, current_turn.get())),
@@ -438,11 +437,7 @@ class StepRunner:
 
     def _tracks_reads(self, name: str) -> bool:
         """An undo restores what it is told to, and a chat merges the writes of its own runs."""
-        is_exempt = name.startswith(UNDO) or answer_methods(self._activation.cls.cls)
-        return not is_exempt and self._has_safe_defaults()
-
-    def _has_safe_defaults(self) -> bool:
-        return self._group.machine.command_version >= SAFE_DEFAULTS_VERSION
+        return not (name.startswith(UNDO) or answer_methods(self._activation.cls.cls))
 
     async def _limited_and_traced(
         self, job: RunningStep, id_: str, attempt: IdempotentAttempt, work: Coroutine[Any, Any, Any]

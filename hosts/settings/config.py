@@ -124,7 +124,7 @@ class Settings(PublicApi):
             hosts that see the difference stop serving.
         command_version_max: The newest command version to which the cluster switches by itself. Set
             it to the cluster's version before an upgrade, so that you can roll back until you
-            finalize the upgrade. A value from 3 to 10 counts as 11.
+            finalize the upgrade. A value from 3 to 11 counts as 12.
         clock_drift_max_ms: Updates from a host are rejected while its clock is ahead by more than
             this many milliseconds.
         store_dead_after_s: How long a host may be unreachable before its store keys are reassigned

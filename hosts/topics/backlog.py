@@ -14,7 +14,6 @@ from quorate.core.errors import Overloaded
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.patterns import Pattern
 from quorate.core.values import codec
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.topics import dead_letters, rows
 from quorate.hosts.topics.background import BackgroundWork
 from quorate.hosts.topics.message_index import Log, Logs
@@ -39,7 +38,7 @@ class Backlog(NamedTuple):
 
 def default_limits(machine: Machine, topic: str) -> dict[str, float]:
     """Return the size limits that keep unread messages, because no program has set them."""
-    if machine.command_version < SAFE_DEFAULTS_VERSION or topic == rows.OWN_TOPIC:
+    if topic == rows.OWN_TOPIC:
         return {}
     names = ("messages_max", "bytes_max")
     unset = (name for name in names if not rows.get(machine, rows.key_of(rows.OPTION, topic, name)))

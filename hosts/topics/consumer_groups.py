@@ -21,7 +21,6 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.patterns import Pattern
 from quorate.core.telemetry.error_logging import Cause
 from quorate.core.values import codec
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.model.crashes import has_survived
 from quorate.hosts.agents.model.departure import Phase
 from quorate.hosts.topics import attempts, dead_letters, rows
@@ -396,7 +395,7 @@ class GroupConsumer(Consumers):
         """Return the write that claims a message. The attempt counts if a member waits for it."""
         count = claim.attempts + (len(plan.taken) < len(self.asking))
         group_row = self._machine.kv_get(self._key, rows.NAMESPACE)
-        if row and group_row and self._machine.command_version >= SAFE_DEFAULTS_VERSION:
+        if row and group_row:
             row = row._replace(group_revision=group_row.create_revision)
         plan.taken.append((claim.position, row))
         plan.taken_bytes += len(row.value) if row else 0

@@ -16,7 +16,6 @@ from typing import Final, cast
 
 from quorate.core.machine.patterns import Pattern
 from quorate.core.telemetry.usage_warnings import warn_once
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork, Step
 from quorate.hosts.topics.backlog import WARNING_SHARE, Backlogs, default_limits, is_protected
@@ -137,12 +136,11 @@ class Retention:
         names: dict[str, str] = {}
         machine = self._group.machine
         protected: set[str] = set()
-        is_current = machine.command_version >= SAFE_DEFAULTS_VERSION
         async for key, (name, pattern, position, *_) in rows.scan(self._group, rows.GROUP, topic):
             if position < going[-1].position:
                 names[missed_key := rows.MISSED + key[1:]] = name
                 groups.add(Pattern(pattern), (missed_key, position))
-                if is_current and is_protected(machine, key, position):
+                if is_protected(machine, key, position):
                     protected.add(missed_key)
         missed: dict[str, int] = {}
         steps = 0

@@ -244,22 +244,6 @@ async def reused_ids(side, host):
     assert len(await side.queue("q").list()) == 2
 
 
-async def reused_ids_in_an_upgrade(side, host):
-    """Below command version 12, the first write wins, and no fingerprint is stored."""
-    host.agents.register(Ledger)
-    await host.agents.start(Ledger, "ledger", on_conflict="use_existing")
-    writes = {
-        **WRITES,
-        "store": lambda side, entry, id_: side.store("s").put("k", entry, request_id=id_),
-        "log": lambda _, entry, id_: host.store("s").events("l").append(entry, request_id=id_),
-    }
-    for name, write in writes.items():
-        id_ = name.replace(" ", "-")
-        assert not any([await is_refused(write, side, number, id_) for number in (1, 2)]), name
-    jobs = host.runtime.group.machine.jobs
-    assert [jobs.row("q", job.id).carried for job in await side.queue("q").list()] == [None, None]
-
-
 async def retried_handlers(side, host):
     """Only a later attempt of the same job may repeat a call with other arguments."""
     host.agents.register(Ledger)

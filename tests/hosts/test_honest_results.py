@@ -6,7 +6,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.calls import pagination
 from quorate.core.coordination import kv_results, read_modify_write, txn
-from quorate.core.group import fingerprints, idempotency
+from quorate.core.group import fingerprints
 from quorate.core.values import conversion, typed
 from quorate.core.values.typed import defaults
 from tests.hosts import honest_results as checks
@@ -24,13 +24,6 @@ def on_host(check, **settings):
 @pytest.mark.parametrize("check", checks.CHECKS)
 def test_a_host_gives_honest_results(check):
     on_host(check)
-
-
-def test_a_reused_id_is_not_refused_during_an_upgrade(monkeypatch):
-    on_host(checks.reused_ids_in_an_upgrade, command_version_max=11)
-    monkeypatch.setattr(idempotency, "SAFE_DEFAULTS_VERSION", 11)
-    with pytest.raises(AssertionError):
-        on_host(checks.reused_ids_in_an_upgrade, command_version_max=11)
 
 
 async def first_page(self):

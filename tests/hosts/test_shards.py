@@ -364,19 +364,3 @@ async def test_a_late_copy_of_a_release_spares_a_later_grant(cluster, a, b, c):
     second = await exchange((0, first))
     assert second > first
     assert await exchange((0, first)) == second
-
-
-def test_shards_wait_for_the_end_of_an_upgrade():
-    async def scenario():
-        async with VirtualCluster.local(3, command_version_max=11) as cluster:
-            fleet, host = Fleet(2), cluster.hosts["a"]
-            fleet.join("a", host)
-            await pause(15)
-            assert not fleet.owners
-            assert "upgrade is finalized" in str((await host.health()).problems)
-            await host.finalize_upgrade()
-            await pause(2)
-            fleet.check()
-            await fleet.leave()
-
-    run(scenario())

@@ -11,7 +11,7 @@ import pytest
 from quorate.chaos.process.environment import child_environment
 from tests.tidy.source import ROOT
 
-PREVIOUS = "16949e80"
+PREVIOUS = "c9d994db9"
 """The commit of `PREVIOUS_RELEASE`."""
 COMMAND_VERSIONS = {
     "78b4aa7": 3,
@@ -19,7 +19,8 @@ COMMAND_VERSIONS = {
     "faa06acc": 7,
     "f6475690": 9,
     "650d17a1": 10,
-    PREVIOUS: 11,
+    "16949e80": 11,
+    PREVIOUS: 12,
 }
 TREES = (ROOT / "build" / "releases").resolve()
 """Shared by all tests, so that each release is compiled to bytecode only once."""

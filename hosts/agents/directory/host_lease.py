@@ -31,7 +31,6 @@ from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.agents.directory.hosts import (
     NAMESPACE,
     PREFIX,
-    SPEAKS,
     HostRow,
     read_row,
     row_value,
@@ -204,7 +203,6 @@ class HostLease(TaskOwner):
             dict(stored.get("capacity", settings.capacity)),
             self._classes.versions(),
             self.draining,
-            SPEAKS,
             self._classes.method_names(),
             {kind: cls.lineage for cls in self._classes.all() for kind in cls.kinds},
         )

@@ -18,8 +18,6 @@ from quorate.hosts.agents.model.start_spec import spec_of
 NAMESPACE: Final = "quorate"
 PREFIX: Final = "host/"
 HOSTS_MAX: Final = 1000
-SPEAKS: Final = 4
-"""The version of the call envelopes. Hosts of 0.4.0 read it from the row before they send."""
 
 
 class HostRow(NamedTuple):
@@ -37,7 +35,6 @@ class HostRow(NamedTuple):
     classes: dict[str, int]
     """Kind -> version, for each class that it can run."""
     draining: bool
-    speaks: int = SPEAKS
     methods: dict[str, str] | None = None
     """Kind -> the method names that it accepts, separated by spaces."""
     lineages: dict[str, list[str]] | None = None

@@ -11,7 +11,7 @@ from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store.visible_state import REGISTER
 from quorate.core.errors import CorruptStorage, LimitExceeded
 from quorate.core.values import codec
-from quorate.hosts.agents.model.turn import current_turn
+from quorate.hosts.agents.state.buffer import STRONG_WRITES_MAX
 from quorate.hosts.agents.state.internal_api import has_strong_value
 
 if TYPE_CHECKING:
@@ -189,10 +189,7 @@ class StateCopies:
                 rows.append(Row(key, is_strong, codec.encode_value(entry.value)))
             if number % AT_ONCE_KEYS == 0:
                 await asyncio.sleep(0)
-        if (
-            len(keys) > KEYS_MAX
-            or strong > state.begin(current_turn.get()).limits.writes_max - SPARE_WRITES
-        ):
+        if len(keys) > KEYS_MAX or strong > STRONG_WRITES_MAX - SPARE_WRITES:
             raise LimitExceeded("the state has more keys than one turn can restore")
         return rows
 

@@ -15,9 +15,9 @@ is therefore probed within milliseconds for a while, instead of a few times a se
 
     PROBE message: {"type": "agents.probe", "at": agent to check, "host": origin host,
         "agent": origin agent, "id": its number there, "path": [agent, ..., waiter for `at`],
-        "asker": 1, "askers": [the greatest name so far whose ask waits in a mailbox]}
+        "askers": [the greatest name so far whose ask waits in a mailbox]}
 
-Hosts of 0.4.0 require the constant `asker`, and the list around the name in `askers`.
+Hosts of 0.5.0 require the list around the name in `askers`.
 """
 
 from collections import deque
@@ -143,7 +143,6 @@ class DeadlockDetector:
             "agent": activation.name,
             "id": self._number,
             "path": [activation.name],
-            "asker": 1,
             "askers": [""],
         }
         self._spread((turn,), probe)

@@ -33,7 +33,6 @@ from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.structures.dicts import drop_oldest
 from quorate.core.telemetry import tracing
 from quorate.core.values import codec
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.activation.activation import activation_of, strong_turn
 from quorate.hosts.agents.activation.outbox import FENCED
 from quorate.hosts.agents.activation.priority_mailbox import NORMAL, rank_in, rank_of
@@ -238,7 +237,6 @@ class GuaranteedSender(TaskOwner):
     ) -> DurableMessage:
         """Return a tell as the Raft group stores it. `body` can be a large value's reference."""
         is_default = "delivery" not in options
-        may_start = known.starts and self._group.machine.command_version >= SAFE_DEFAULTS_VERSION
         retry = options.get("retry") or (TURN_RETRY if is_default else RETRY)
         tries, delay_ms, delay_max_ms, on = retry_fields(retry)
         return DurableMessage(
@@ -248,7 +246,7 @@ class GuaranteedSender(TaskOwner):
             carried=tracing.capture(),
             min_version=options.get(MIN_VERSION, 0),
             options={name: options[name] for name in STORED_OPTIONS if name in options} or None,
-            start=known.stored_start() if may_start and known.stored_start else b"",
+            start=known.stored_start() if known.starts and known.stored_start else b"",
             is_default=is_default,
         )
 
@@ -268,9 +266,6 @@ class GuaranteedSender(TaskOwner):
             raise NoQuorum(
                 f"agent {holder.name!r}: an exactly-once message cannot be sent without a majority"
             )
-        is_current = self._group.machine.command_version >= SAFE_DEFAULTS_VERSION
-        if not is_current:
-            options = {name: options[name] for name in options if name not in STORED_OPTIONS}
         key = self._next_key(target, holder.life, holder.epoch, body, options)
         sender = Sender(self._context.host_id, holder.name, holder.epoch)
         message = self.stored_form(sender, method, body, options, known)
@@ -287,8 +282,7 @@ class GuaranteedSender(TaskOwner):
     ) -> None:
         tell = OutboxEntry(key, on_stored)
         size_bytes = len(message.body)
-        is_current = self._group.machine.command_version >= SAFE_DEFAULTS_VERSION
-        if is_current and (size_bytes > INLINE_BYTES_MAX or buffer.must_upload(size_bytes)):
+        if size_bytes > INLINE_BYTES_MAX or buffer.must_upload(size_bytes):
             tell.prepare = partial(self._upload, key, message)
             buffer.commits_alone = True
         else:

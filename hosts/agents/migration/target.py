@@ -112,8 +112,7 @@ class MigrationTarget(TaskOwner):
     async def dismiss_senders(self) -> None:
         """Wait until the other hosts send nothing more here, and have the answers to their asks.
 
-        An ask that is unanswered when the links close would have an unknown outcome. A host of
-        0.4.0 confirms without holding its messages.
+        An ask that is unanswered when the links close would have an unknown outcome.
         """
         context = self.context
         timeout_s = max(DISMISS_MIN_S, min(2 * FLUSH_TIMEOUT_S, context.departure.left_s))

@@ -15,7 +15,7 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, Protocol, Self
 
 from quorate.core.calls.background_calls import resend, until_answered
-from quorate.core.errors import QuorateError, RunStarted, UsageError
+from quorate.core.errors import QuorateError, RunStarted
 from quorate.core.group.fingerprints import (
     UNKNOWN_CALLER,
     Attempt,
@@ -94,8 +94,8 @@ class IdempotentAttempt(Attempt):
     has_effect = False
     """Whether one of its calls has had an effect, in this attempt or an earlier one."""
     is_over = False
-    """Its calls are then ordinary ones, as during a rolling upgrade. A failed attempt is not over,
-    because its thread may go on beside the next attempt."""
+    """Its calls are then ordinary ones. A failed attempt is not over, because its thread may go
+    on beside the next attempt."""
     _outer: Attempt | None = None
     _progress = ""
 
@@ -246,9 +246,8 @@ class IdempotentAttempt(Attempt):
 
     async def _with_receipt(self, transport: GroupTransport, id_: str, effect: Effect) -> Any:
         """The call's request ID covers the time between its effect and the receipt."""
-        with suppress(UsageError):  # another cluster, of the previous release
-            if row := await transport.read("local", None, Machine.kv_get, id_, RECEIPTS):
-                return unpack(codec.decode_value(row.value)[1])
+        if row := await transport.read("local", None, Machine.kv_get, id_, RECEIPTS):
+            return unpack(codec.decode_value(row.value)[1])
         result = await tracked(transport, id_, effect)
         with suppress(QuorateError):
             data = codec.encode_value([self.owner, pack(result)])

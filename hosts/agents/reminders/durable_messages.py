@@ -449,7 +449,7 @@ class DurableMessages(Deliveries):
             self._tidying = False
 
     async def _tidy_messages(self, prefix: str) -> None:
-        """Start or give up a missing agent. Below command version 12, also delete handled rows."""
+        """Start or give up a missing agent. Delete the handled rows of command version 11."""
         machine = self._group.machine
         name = target_of(prefix)
         over: list[str] = []

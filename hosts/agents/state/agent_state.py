@@ -635,7 +635,7 @@ class AgentState(PublicApi, TypedKeys):
 
     @property
     def _can_be_strong(self) -> bool:
-        return self._progress.has_safe_defaults and not self._holder.degraded
+        return not self._holder.degraded
 
     def _writing(self, key: str) -> TurnBuffer:
         """Return the current turn's buffer. Raises `UsageError` if the turn cannot write."""

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass
-from typing import Any, Final, NamedTuple, NoReturn
+from typing import Any, Final, NoReturn
 
 from quorate.consistency import crdt as crdts
 from quorate.consistency.crdt import Crdt
@@ -190,17 +190,10 @@ def _check_room(crdt: Crdt, more: int) -> None:
 # Buffers the writes of one turn until it commits or rolls back. It never touches a store.
 
 
-class StrongLimits(NamedTuple):
-    """The limits of one turn's strong part. The Raft group allows more, for internal rows."""
-
-    writes_max: int
-    bytes_max: int
-    """Values that do not fit are uploaded before the commit, as large values."""
-
-
-STRONG_LIMITS: Final = StrongLimits(30_000, 24 << 20)
-OLD_STRONG_LIMITS: Final = StrongLimits(120, 1 << 20)
-"""The limits below command version 12."""
+STRONG_WRITES_MAX: Final = 30_000
+"""The limit for one turn. The Raft group allows more, for internal rows."""
+STRONG_BYTES_MAX: Final = 24 << 20
+"""Values that do not fit are uploaded before the commit, as large values."""
 PUBLISHES_MAX: Final = 120
 """The limit for one turn, because a revision has 128 slots for topic messages."""
 LOCAL_UPDATES_MAX: Final = 2000
@@ -270,9 +263,7 @@ class TurnBuffer:
         minting: TokenIssuer,
         epoch: int,
         new_dots: Callable[[], Dots],
-        limits: StrongLimits,
     ) -> None:
-        self.limits = limits
         self._commit = commit
         self._new_dots = new_dots
         self._minting = minting
@@ -362,7 +353,7 @@ class TurnBuffer:
         """Like `put`, but a strong value that does not fit the commit becomes a large value."""
         if value is None or len(value) < LARGE_BYTES_MIN or asked.level != "strong":
             return self.put(key, value, asked)
-        if len(value) <= min(self.limits.bytes_max - self.strong_bytes - len(key), VALUE_BYTES_MAX):
+        if len(value) <= min(STRONG_BYTES_MAX - self.strong_bytes - len(key), VALUE_BYTES_MAX):
             return self.put(key, value, asked)
         if len(value) > LARGE_VALUE_BYTES_MAX:
             raise LimitExceeded(
@@ -509,10 +500,10 @@ class TurnBuffer:
         self.undo.extend(later.undo)
 
     def _admit_notes(self, notes: dict[tuple[str, str], bytes | None]) -> None:
-        room_bytes = self.limits.bytes_max - self.strong_bytes
+        room_bytes = STRONG_BYTES_MAX - self.strong_bytes
         for (namespace, key), value in notes.items():
             room_bytes -= len(key) + len(value or b"")
-            if room_bytes < 0 or len(self.strong) + len(self.rows) >= self.limits.writes_max:
+            if room_bytes < 0 or len(self.strong) + len(self.rows) >= STRONG_WRITES_MAX:
                 return
             self.add_row(namespace, key, value)
 
@@ -520,14 +511,14 @@ class TurnBuffer:
         raise UsageError(f"key {key!r:.60}: the turn is over, or is being committed")
 
     def _admit_strong(self, key: str, size_bytes: int) -> None:
-        if key not in self.strong and len(self.strong) + len(self.rows) >= self.limits.writes_max:
+        if key not in self.strong and len(self.strong) + len(self.rows) >= STRONG_WRITES_MAX:
             raise LimitExceeded(
-                f"one turn can make at most {self.limits.writes_max} strong writes, including its "
+                f"one turn can make at most {STRONG_WRITES_MAX} strong writes, including its "
                 f"tells, jobs and publishes{AT_ONCE_HINT}"
             )
-        if self.strong_bytes + size_bytes > self.limits.bytes_max:
+        if self.strong_bytes + size_bytes > STRONG_BYTES_MAX:
             raise LimitExceeded(
-                f"one turn can write at most {self.limits.bytes_max} bytes with strong consistency"
+                f"one turn can write at most {STRONG_BYTES_MAX} bytes with strong consistency"
                 f"{AT_ONCE_HINT}"
             )
 

@@ -41,7 +41,7 @@ from quorate.core.structures.dicts import drop_oldest
 from quorate.hosts.agents.state import apply, deleted_values, quota
 from quorate.hosts.agents.state.apply import LocalPart
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
-from quorate.hosts.agents.state.buffer import OLD_STRONG_LIMITS, STRONG_LIMITS, Dots, TurnBuffer
+from quorate.hosts.agents.state.buffer import Dots, TurnBuffer
 from quorate.hosts.agents.state.keys import NAMESPACE
 from quorate.hosts.agents.state.local_commit import apply_quickly
 from quorate.hosts.agents.state.markers import REDO_ENTRIES_MAX
@@ -72,10 +72,7 @@ class Committer:
 
     def begin(self) -> TurnBuffer:
         """Create the buffer for a turn's first write."""
-        limits = STRONG_LIMITS if self._progress.has_safe_defaults else OLD_STRONG_LIMITS
-        return TurnBuffer(
-            self.commit, self._plane.keyring, self._progress.holder.epoch, self._dots, limits
-        )
+        return TurnBuffer(self.commit, self._plane.keyring, self._progress.holder.epoch, self._dots)
 
     def can_share(self, buffer: TurnBuffer, shared: TurnBuffer | None) -> bool:
         """Return whether a turn can join the writes in `shared`, or begin a shared commit.

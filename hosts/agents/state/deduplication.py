@@ -213,7 +213,7 @@ class StoredResults:
         if is_implicit and len(answer) > VALUE_BYTES_MAX:
             answer = await group.large.upload(answer)
             buffer.uploads += (answer,)
-        # 0.4.0 reads a checksum, or 0, first.
+        # The 0 keeps the place of a checksum that stored rows may have.
         more = [0, fingerprint, options.get(OWNER, "")] if fingerprint or OWNER in options else []
         buffer.add_row(NAMESPACE, key, codec.dumps([end_ms, method, answer, *more]))
         buffer.result_bytes = len(answer)

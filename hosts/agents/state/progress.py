@@ -16,7 +16,6 @@ from quorate.consistency.store.keyspace import NO_PAST, Keyspace
 from quorate.consistency.store.visible_state import View
 from quorate.core.errors import Unavailable
 from quorate.core.group.agent_commands import Bindings
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.model.activation_protocol import ActivationProtocol
 from quorate.hosts.agents.state import apply
 from quorate.hosts.agents.state.apply import LocalPart
@@ -152,11 +151,6 @@ class Progress:
         """Record that the activation has ended."""
         self.is_closed = True
         self.strong_views = None
-
-    @property
-    def has_safe_defaults(self) -> bool:
-        """Whether the group has switched to the command version of strong turns by default."""
-        return self.plane.group.machine.command_version >= SAFE_DEFAULTS_VERSION
 
     # --- owners -----------------------------------------------------------------------------------
 

@@ -7,7 +7,7 @@ that sees the ticket passes it to the leader, and refuses the connection until t
 import asyncio
 from typing import Final
 
-from quorate.core.errors import QuorateError, Unsupported
+from quorate.core.errors import QuorateError
 from quorate.core.wire.handshake import Code, Refusal
 from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.hosts.node.bootstrap.addresses import ADDRESS
@@ -84,7 +84,6 @@ class JoinRequests:
         except QuorateError as error:
             if len(self._problems) >= REQUESTS_MAX:
                 self._problems.clear()
-            too_old = "the leader runs an earlier release: use `quorate member add`"
-            self._problems[peer] = too_old if isinstance(error, Unsupported) else str(error)
+            self._problems[peer] = str(error)
         finally:
             self._pending.discard(peer)

@@ -23,7 +23,6 @@ from quorate.core.errors import (
     QuorateError,
     StorageFull,
     Unavailable,
-    Unsupported,
     UsageError,
 )
 from quorate.core.group.command_versions import NAMESPACE
@@ -297,8 +296,6 @@ class Members(PublicApi):
         """Raise the error with which the leader would refuse to remove a voter now."""
         try:
             await ask_leader(self._group, CHECK_REMOVAL, [host_id], timeout_s, self._check)
-        except Unsupported:
-            pass  # a leader of the previous release checks only the removal itself
         except OutcomeUnknown as error:
             raise NotCommitted(f"host {host_id!r} was not removed: {error}") from error
 

@@ -21,7 +21,6 @@ from quorate.core.overload_errors import BreakerTimeout, OverloadTimeout
 from quorate.core.values import codec, typed
 from quorate.core.values.typed.results import answer_reader
 from quorate.core.values.typed.type_hints import call_signature
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.model.durable import answer_methods, is_proxy_method
 from quorate.hosts.agents.model.envelope import decode_call, encode_call, error_of
 from quorate.hosts.runs.body_calls import BodyCalls
@@ -54,7 +53,6 @@ from quorate.hosts.user_code.value_validation import encoded
 
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
-    from quorate.core.machine.machine import Machine
     from quorate.hosts.agents.model.classes import AgentClass, Method
     from quorate.hosts.runs.output import EventChannel
 
@@ -155,12 +153,10 @@ class Body:
         self.calls = BodyScope(self, run, rows)
         self._plain_calls: AbstractContextManager[object] = nullcontext()
 
-    def record_plain_calls(self, machine: Machine, group: GroupTransport | None) -> None:
+    def record_plain_calls(self, group: GroupTransport | None) -> None:
         """Call this before `start`. A dry run has no group."""
-        if machine.command_version >= SAFE_DEFAULTS_VERSION:
-            self._plain_calls = BodyCalls(
-                self.calls, group, self._run.owner(self.id), self._run.retry_id
-            )
+        run = self._run
+        self._plain_calls = BodyCalls(self.calls, group, run.owner(self.id), run.retry_id)
 
     def start(self, agent: object, around: AbstractContextManager[None]) -> asyncio.Future[Outcome]:
         """Start the method on `agent`, inside `around`, and return its outcome."""

@@ -54,8 +54,8 @@ LEAVE_S: Final = 2.0
 """How long a redirected client with no open write gets to disconnect."""
 NOTICE: Final = frames.Request(frames.CALL, 0, name="a notice")
 """A placeholder request for frames that do not answer a call."""
-PLAIN_PULSES: Final = [pack((0,), "a pulse", is_compact=is_compact) for is_compact in (True, False)]
-"""The bodies of a pulse that waits for no revision, and therefore needs no task."""
+PLAIN_PULSE: Final = pack((0,), "a pulse")
+"""The body of a pulse that waits for no revision, and therefore needs no task."""
 NO_ADDRESS: Final = codec.encode_value("")
 NO_TRACE: Final = {fingerprints.CALLER: b""}
 """What a write carries if its caller has no trace and is in no attempt."""
@@ -68,14 +68,8 @@ class CallHandler:
     """Serves one client. Each write or forbidden call ends with `audit(name, target, end)`."""
 
     def __init__(
-        self,
-        host: Host,
-        role: Role,
-        audit: Callable[[str, Sequence[str], str], None],
-        protocol: str = frames.PROTOCOL,
+        self, host: Host, role: Role, audit: Callable[[str, Sequence[str], str], None]
     ) -> None:
-        self._protocol = protocol
-        self._is_compact = protocol == frames.PROTOCOL
         self._group = host.runtime.group
         self._loop = asyncio.get_running_loop()
         self.host = host
@@ -103,7 +97,7 @@ class CallHandler:
 
         Raises `Malformed` or `Overloaded` if the connection must be closed.
         """
-        requests = frames.read_requests(data, self._protocol)
+        requests = frames.read_requests(data)
         self.client.heard_at = self.now()
         if self._unsent_bytes > 2 * UNSENT_BYTES_MAX:
             raise Overloaded("the client does not read its responses")
@@ -137,7 +131,7 @@ class CallHandler:
             if self._open:  # the entry that answered a proposal may have woken the tasks of others
                 await asyncio.sleep(0)
         batch: list[frames.Reply] = []
-        size_bytes, frames_max = 0, frames.batch_frames_max(self._protocol)
+        size_bytes, frames_max = 0, frames.BATCH_FRAMES_MAX
         for queue in (self._urgent, self._unsent):
             while queue and len(batch) < frames_max and size_bytes < frames.BATCH_BYTES:
                 batch.append(reply := queue.popleft())
@@ -152,7 +146,7 @@ class CallHandler:
                 self._queue(answer)
             else:
                 self.send(frames.DROPPED, request, None)
-        return frames.write(batch, self._protocol)
+        return frames.write(batch)
 
     def announce(self, route: list[Any]) -> None:
         """Tell the client this host's release and calls. For `route`, see `frames.route_of`."""
@@ -190,7 +184,7 @@ class CallHandler:
     def _begin(self, request: frames.Request) -> None:
         if request.name == "pulse":
             self._tell_addresses(other_addresses(self.host))
-            if request.body in PLAIN_PULSES:
+            if request.body == PLAIN_PULSE:
                 with suppress(QuorateError):  # the general path reports the error
                     self.host.check()
                     self.send(frames.ANSWER, request, pulse_answer(self.host, 0))
@@ -295,7 +289,7 @@ class CallHandler:
         try:
             is_untagged = kind == frames.ANSWER and request.name == frames.PROPOSE
             what = f"the answer to {request.name}"
-            body = pack(value, what, is_compact=self._is_compact, is_untagged=is_untagged)
+            body = pack(value, what, is_untagged=is_untagged)
             waits = self._unsent_bytes > UNSENT_BYTES_MAX and len(body) > SHORT_BYTES and not always
             may_wait = waits and kind != frames.PIECE and _changes(request)
             if waits and not (may_wait and self._deferred_bytes < DEFERRED_BYTES_MAX):

@@ -52,11 +52,14 @@ HEARTBEATS: Final = web.AppKey("heartbeats", Heartbeats)
 
 async def serve(request: Request, call: Call, _: Empty) -> web.StreamResponse:
     ws = web.WebSocketResponse(
-        protocols=frames.PROTOCOLS,
+        protocols=(frames.PROTOCOL,),
         max_msg_size=frames.MESSAGE_BYTES_MAX,
         compress=False,
     )
-    if (protocol := ws.can_prepare(request).protocol) is None:
+    if ws.can_prepare(request).protocol is None:
+        release = request.headers.get(frames.CLIENT_HEADER, "").partition(" ")[0]
+        if release and not frames.is_supported(release):  # its user sees only the status
+            request.app[TRACE].refused(request, str(_too_old(release, call.host.id)))
         raise UsageError(
             "this endpoint is for quorate.connect(): it needs a WebSocket with the "
             f"subprotocol {frames.PROTOCOL}"
@@ -75,7 +78,7 @@ async def serve(request: Request, call: Call, _: Empty) -> web.StreamResponse:
         elif trace.count(name):
             trace.log_write(request, " ".join(("a client's", name, *target)) + with_token, end)
 
-    request_handler = CallHandler(call.host, call.role, audit, protocol)
+    request_handler = CallHandler(call.host, call.role, audit)
     task = cast("asyncio.Task[Any]", asyncio.current_task())
     loop = asyncio.get_running_loop()
     sender = start_task(loop, _send_frames(ws, request_handler), name="client writer")
@@ -100,7 +103,7 @@ async def serve(request: Request, call: Call, _: Empty) -> web.StreamResponse:
             if not frames.is_supported(release := request_handler.client.release):
                 refusal = _too_old(release, call.host.id)
                 trace.refused(request, str(refusal))
-                await _refuse_first_call(ws, protocol, refusal)
+                await _refuse_first_call(ws, refusal)
                 return ws
             request_handler.announce(_route_of(request))
             call.host.survey.clients.on_connected(request_handler.client)
@@ -128,14 +131,12 @@ def _route_of(request: Request) -> list[Any]:
 
 def _too_old(release: str, host_id: str) -> ConfigError:
     return ConfigError(
-        f"a client of quorate {release or '0.1.0':.40} is too old for host {host_id!r}, which runs "
+        f"a client of quorate {release or '?':.40} is too old for host {host_id!r}, which runs "
         f"{VERSION}: upgrade the client to {PREVIOUS_RELEASE} or later"
     )
 
 
-async def _refuse_first_call(
-    ws: web.WebSocketResponse, protocol: str, refusal: ConfigError
-) -> None:
+async def _refuse_first_call(ws: web.WebSocketResponse, refusal: ConfigError) -> None:
     """Send `refusal` as the answer to the pulse with which every client begins.
 
     A client shows the text of this error and stops connecting. Of an HTTP error, it would show
@@ -143,9 +144,9 @@ async def _refuse_first_call(
     """
     async with asyncio.timeout(REFUSAL_S):
         body = pack(refusal, "a refusal")
-        for pulse in frames.read_requests((await ws.receive()).data, protocol):
+        for pulse in frames.read_requests((await ws.receive()).data):
             reply = frames.Reply(frames.ERROR, pulse.id, 0, 0, body)
-            await ws.send_bytes(frames.write([reply], protocol))
+            await ws.send_bytes(frames.write([reply]))
         await ws.receive()  # the client hangs up when it has read the refusal
 
 

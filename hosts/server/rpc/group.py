@@ -13,7 +13,6 @@ from typing import Any, Final
 from quorate.core.calls.pagination import ALL_ROWS, check_limit
 from quorate.core.coordination.kv import RANGE_KEYS_MAX
 from quorate.core.errors import NoLeader, Unavailable, Unsupported, UsageError
-from quorate.core.group.command_versions import check_upgraded
 from quorate.core.group.namespaces import is_reserved
 from quorate.core.group.wait_queue import ClaimId, Kind
 from quorate.core.group.watch import Watch
@@ -67,8 +66,6 @@ def _check_namespace(name: str | None) -> None:
 def _check_allowed(call: Call, command: Sequence[Any]) -> None:
     """Raise `UsageError` or `Forbidden` if the client may not propose this validated command."""
     op = command[0]
-    if op == ops.EXTEND:
-        check_upgraded(call.host.runtime.group.machine, "kv.extend")
     if op in ops.OF_KEYS:
         if command[1] and not _names_an_owner(command):
             _check_namespace(command[1])

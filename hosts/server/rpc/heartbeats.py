@@ -20,11 +20,11 @@ HEARTBEAT_S: Final = 0.45
 """Shorter than the time after which a client sends a pulse (`hosts/client/connection.py`)."""
 CLIENTS_AT_ONCE: Final = 128
 """Yield to the event loop after this many clients."""
-BODY: Final = pack(None, "a heartbeat", is_compact=False)
+BODY: Final = pack(None, "a heartbeat")
 
 
 class Heartbeats:
-    """The clients of one host that understand heartbeats. No timer runs while there are none."""
+    """The clients of one host. No timer runs while there are none."""
 
     def __init__(self, host: Host) -> None:
         self._host = host

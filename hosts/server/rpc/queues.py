@@ -4,11 +4,9 @@ import asyncio
 from typing import Any, Final
 
 from quorate.core.calls.pagination import cut
-from quorate.core.group.fingerprints import FINGERPRINT
 from quorate.core.machine.jobs.job_commands import FIRST, JOBS_MAX, Take, check_rules
 from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.values import codec
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.consumers import CONSUMERS_MAX, Consumer
 from quorate.hosts.queues.job_service import PAGE_BYTES, Jobs, checked_report
@@ -35,15 +33,6 @@ def _check_declared(rules: dict[str, Any] | None) -> None:
         checks.rules(rules)
 
 
-def _at_version(call: Call, options: PutOptions) -> PutOptions:
-    """Drop a client's fingerprint during a rolling upgrade, where a host computes none."""
-    has_switched = call.host.runtime.group.machine.command_version >= SAFE_DEFAULTS_VERSION
-    if has_switched or options.carried.__class__ is not dict:
-        return options
-    carried = {key: part for key, part in options.carried.items() if key != FINGERPRINT}
-    return options._replace(carried=carried or None)
-
-
 async def set_rules(call: Call, queue: str, given: dict[str, Any]) -> int:
     return await _jobs(call).set_rules(call.left_s, queue, given)
 
@@ -51,7 +40,7 @@ async def set_rules(call: Call, queue: str, given: dict[str, Any]) -> int:
 async def put(call: Call, queue: str, id_: str, data: bytes, basic: tuple[str, float, Any]) -> Any:
     """Add a job with only the basic options. All others arrive through `put_many`."""
     queue, job = checks.name(queue), _checked_job(id_, data)
-    return await _jobs(call).put(call.left_s, queue, *job, _at_version(call, PutOptions(*basic)))
+    return await _jobs(call).put(call.left_s, queue, *job, PutOptions(*basic))
 
 
 async def put_many(
@@ -59,7 +48,6 @@ async def put_many(
 ) -> Any:
     _check_declared(options.declared)
     queue, jobs = checks.name(queue), [_checked_job(*job) for job in jobs]
-    options = _at_version(call, options)
     if len(jobs) == 1:  # it can share a command with the jobs of other calls
         job = await _jobs(call).put(call.left_s, queue, *jobs[0], options)
         count, known = 1, [job] if job else []

@@ -14,7 +14,6 @@ from quorate.core.errors import Unavailable, UsageError
 from quorate.core.structures.dicts import drop_oldest
 from quorate.core.values.typed.details import EncodedValue
 from quorate.core.values.typed.type_hints import call_signature
-from quorate.core.version import PREVIOUS_RELEASE
 from quorate.hosts.server.rpc.call import Call
 from quorate.hosts.settings.roles import demand
 
@@ -78,15 +77,15 @@ async def change(
     call: Call, id_: str | None, where: Where, method: Changes, args: list[Any], given: Options
 ) -> Any:
     receipt, token = await _do(call, where, method, args, dict(given, **call.change(id_)))
-    return fields_of(call, receipt), token
+    return fields_of(receipt), token
 
 
-def fields_of(call: Call, receipt: Receipt) -> tuple[object, ...]:
+def fields_of(receipt: Receipt) -> tuple[object, ...]:
     """Return a receipt as `client.stores.receipt_of` reads it."""
     covering = b""
     with suppress(Unavailable):  # No session was ever used in this cluster.
         covering = receipt.token
-    mark = () if receipt or call.client.release == PREVIOUS_RELEASE else (False,)
+    mark = () if receipt else (False,)
     return (*receipt[:-1], None, *mark, covering)
 
 

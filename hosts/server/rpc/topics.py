@@ -35,7 +35,7 @@ async def publish(
     options: Any = {**how, **call.change(id_), "session": past}
     with tracing.resumed(carried, ""):
         receipt = await _topic(call, where).publish(subject, EncodedValue(data), **options)
-    return fields_of(call, receipt), b"" if past is None else past.token
+    return fields_of(receipt), b"" if past is None else past.token
 
 
 async def watch(call: Call, where: Where, pattern: str, after: int | str) -> None:

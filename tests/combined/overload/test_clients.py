@@ -34,7 +34,7 @@ class NarrowClient:
         while True:
             data = await self._handler.next_message()
             await asyncio.sleep(len(data) / REPLY_BYTES / CAPACITY)  # tidy-ok: virtual time
-            for reply in frames.read_replies(data, frames.PROTOCOL):
+            for reply in frames.read_replies(data):
                 self._replies.pop(reply.id).set_result(reply)
 
     async def call(self, name, args):
@@ -42,7 +42,7 @@ class NarrowClient:
             frames.CALL, next(self._ids), TIMEOUT_S * 1000, name, pack(args, "")
         )
         arrival = self._replies[request.id] = asyncio.get_running_loop().create_future()
-        self._handler.on_message(frames.write([request], frames.PROTOCOL))
+        self._handler.on_message(frames.write([request]))
         reply = await arrival
         if reply.kind == frames.ERROR:
             raise unpack(reply.body)

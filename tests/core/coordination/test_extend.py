@@ -3,14 +3,11 @@
 import pytest
 
 import quorate
-from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.group.group import Group
 from quorate.core.machine import kv
 from quorate.core.machine.expiry import ExpiryIndex
 from quorate.hosts.agents.model import repeated_attempts
 from tests.core.coordination.support import on_three
 from tests.hosts.runs.hosts import pause
-from tests.scenarios import FAST, run_scenario
 
 
 @on_three
@@ -107,30 +104,3 @@ def test_injected_bug_a_run_does_not_record_an_extension(monkeypatch):
     monkeypatch.setattr(repeated_attempts, "WRITES", ())
     with pytest.raises(quorate.QuorateError):
         test_a_replayed_run_does_not_extend_again()
-
-
-def refuse_until_the_upgrade_is_finalized():
-    async def scenario():
-        async with VirtualCluster.local(1, command_version_max=11, **FAST) as cluster:
-            host = cluster.hosts["a"]
-            await host.kv.put("k", 1, ttl=1)
-            watch = host.kv.watch()
-            assert await host.kv.ttl("k") <= 1
-            with pytest.raises(quorate.UsageError, match="upgrade finalize"):
-                await host.kv.extend("k", 2)
-            assert (await anext(watch)).meta is None
-            await host.finalize_upgrade()
-            await host.kv.put("k", 1, ttl=1)
-            await host.kv.extend("k", 2)
-
-    run_scenario(scenario())
-
-
-def test_the_log_stays_readable_for_the_previous_release():
-    refuse_until_the_upgrade_is_finalized()
-
-
-def test_injected_bug_the_version_is_not_checked(monkeypatch):
-    monkeypatch.setattr(Group, "require_version", lambda *_: pause(0))
-    with pytest.raises(pytest.fail.Exception):
-        refuse_until_the_upgrade_is_finalized()

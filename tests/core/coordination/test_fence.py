@@ -8,13 +8,12 @@ from random import Random
 import pytest
 
 import quorate
-from quorate import If, LockLost, Then
+from quorate import LockLost
 from quorate.chaos.selftest.mutants.coordination import UncheckedClaims
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.coordination import claims
 from quorate.core.machine import machine, request_ids
 from quorate.core.system import fence
-from quorate.core.version import COMMAND_VERSION_MIN
 from tests.amounts import SOAK
 from tests.async_tests import run_test
 from tests.core.coordination import fence_support as scenarios
@@ -253,25 +252,6 @@ async def test_an_agent_inherits_no_fence_and_its_commit_has_none():
         assert (await anext(host.queue("q").take())).value == "job"
         assert (await anext(host.topic("t").watch(after=0))).value == "message"
         HOSTS.clear()
-
-
-# --- a rolling upgrade ----------------------------------------------------------------------------
-
-
-async def test_at_the_previous_command_version_only_the_sender_checks():
-    async with hosts(command_version_max=COMMAND_VERSION_MIN) as cluster:
-        host = cluster.hosts["a"]
-        assert host.runtime.group.machine.command_version == COMMAND_VERSION_MIN
-        await scenarios.a_lost_lock_fences_the_tasks_that_outlive_it(host, host)
-        deafen(host)
-        with pytest.raises(LockLost, match=r"revoked$"):  # the release finds it gone
-            async with host.lock("l", ttl=60) as lock:
-                await revoke(host)
-                await host.lock("l", timeout=0).acquire()
-                for name, write in scenarios.writes_of(host).items():
-                    await write(host, name)
-                assert (await host.kv.txn(If(lock.held), Then())).succeeded
-        assert not (await host.kv.txn(If(lock.held), Then())).succeeded
 
 
 # --- generated programs ---------------------------------------------------------------------------

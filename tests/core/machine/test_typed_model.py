@@ -7,7 +7,6 @@ import pytest
 
 from quorate.core.machine import commands as c
 from quorate.core.machine import compares, ops, request_ids, txn
-from quorate.core.machine.downgrade import downgrade
 from quorate.core.machine.machine import Machine
 from quorate.core.values import codec
 from tests.core.machine.harness import MachineHarness
@@ -122,14 +121,3 @@ def test_the_model_catches_an_injected_bug(monkeypatch, bug):
     monkeypatch.setattr(*BUGS[bug])
     with pytest.raises(AssertionError):
         check_model(monkeypatch)
-
-
-def test_a_group_of_the_previous_version_gets_its_own_commands():
-    one = codec.encode_value(1)
-
-    def forms(target, keys_max, fingerprint):
-        cas = c.compare_and_set("k", one, target=target, operand=one)
-        read = c.txn([c.compare("k", target, ">", one)], [c.range_("", keys_max=keys_max)])
-        return [cas, read, c.once(bytes(16), 1, c.with_uploads([b"r"], read), fingerprint)]
-
-    assert [*map(downgrade, forms("decoded", 0, bytes(8)))] == forms("value", 1000, b"")

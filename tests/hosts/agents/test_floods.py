@@ -194,7 +194,7 @@ async def test_a_clients_flood_is_answered():
         body = pack((("invoices", "issue", encode_call((), {}, ""), {}, None),), "")
         for id_ in range(1, 1501):
             request = frames.Request(frames.CALL, id_, 5000, "agents.ask", body)
-            handler.on_message(frames.write([request], frames.PROTOCOL))
+            handler.on_message(frames.write([request]))
         assert {reply.kind for reply in await replies(handler, 1500)} == {frames.ANSWER}
 
 

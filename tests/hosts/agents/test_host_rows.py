@@ -15,12 +15,8 @@ def test_a_row_comes_back_as_it_was():
     assert read_row(row_value(ROW)) == ROW
 
 
-def test_a_row_announces_the_envelopes_that_0_4_0_tests_for():
-    assert row_fields()["speaks"] == 4
-
-
 def test_a_stored_row_of_the_first_release_is_readable():
-    assert read_row(codec.encode_value(row_fields(speaks=..., methods=..., lineages=...))) == ROW
+    assert read_row(codec.encode_value(row_fields(methods=..., lineages=...))) == ROW
 
 
 def test_a_newer_host_may_say_more():

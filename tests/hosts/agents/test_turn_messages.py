@@ -8,15 +8,12 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.write_batch import STOPPED_AGENTS
-from quorate.core.version import COMMAND_VERSION_MIN
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.shared_commit import CommitSharing
 from quorate.hosts.agents.messaging import guaranteed_tells
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
 from quorate.hosts.agents.reminders import durable_messages
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
-from quorate.hosts.agents.state import commit as commit_module
-from quorate.hosts.agents.state.buffer import StrongLimits
 from quorate.hosts.api import agent_service
 from quorate.hosts.queues import outbox
 from tests.async_tests import run_test
@@ -220,7 +217,7 @@ async def test_tells_and_jobs_that_exceed_a_commit_are_uploaded(monkeypatch):
             await sender.agents.queue("jobs").put_many([bytes(1000)] * 100)
 
     monkeypatch.setattr("quorate.hosts.agents.state.buffer.OUTGOING_BYTES_MAX", 40_000)
-    monkeypatch.setattr(commit_module, "STRONG_LIMITS", StrongLimits(1000, 60_000))
+    monkeypatch.setattr("quorate.hosts.agents.state.buffer.STRONG_BYTES_MAX", 60_000)
     async with started() as cluster:
         await turn(cluster, act)
         assert await items(cluster) == list(range(10))
@@ -381,16 +378,6 @@ async def failed_shared_commit():
             attempts.append("")
             await turn(cluster, act, settle_s=30)
         assert await items(cluster) == list(range(50))
-
-
-async def test_a_group_at_the_previous_version_sends_at_once():
-    async def act(sender, receiver):
-        receiver.tell.add("sent")
-        await sender.agents.queue("jobs").put("sent", request_id="one")
-
-    async with started(command_version_max=COMMAND_VERSION_MIN) as cluster:
-        await turn(cluster, act, fails=True, consistency="strong")
-        assert await items(cluster) == await jobs(cluster) == ["sent"]
 
 
 BUGS = {

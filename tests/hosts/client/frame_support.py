@@ -7,5 +7,5 @@ async def replies(handler, count):
     """Return the frames of the next messages, until there are `count`."""
     received = []
     while len(received) < count:
-        received += frames.read_replies(await handler.next_message(), frames.PROTOCOL)
+        received += frames.read_replies(await handler.next_message())
     return received

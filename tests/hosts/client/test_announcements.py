@@ -42,7 +42,7 @@ async def test_a_host_recognizes_a_refusal_and_ignores_its_text():
         assert raised.type is quorate.UsageError
 
 
-@pytest.mark.parametrize("release", ["0.4.0", "0.4.1", "0.10.0", "1.0", "12.0.0rc1"])
+@pytest.mark.parametrize("release", ["0.5.0", "0.5.1", "0.10.0", "1.0", "12.0.0rc1"])
 @scenario
 async def test_the_previous_release_and_later_ones_are_accepted(monkeypatch, release):
     monkeypatch.setattr(dial, "VERSION", release)
@@ -51,12 +51,12 @@ async def test_the_previous_release_and_later_ones_are_accepted(monkeypatch, rel
         assert await client.kv.increment("n") == 1
 
 
-@pytest.mark.parametrize("release", ["", "0.3.10", "x", "4", "².²", "9" * 5000])
+@pytest.mark.parametrize("release", ["", "0.4.10", "x", "4", "².²", "9" * 5000])
 @scenario
 async def test_a_host_refuses_a_client_that_announces_no_supported_release(monkeypatch, release):
     monkeypatch.setattr(dial, "VERSION", release)
     monkeypatch.setattr(dial, "_check_release", lambda _: None)  # as the old clients
-    with pytest.raises(quorate.ConfigError, match=r"upgrade the client to 0\.4\.0 or later"):
+    with pytest.raises(quorate.ConfigError, match=r"upgrade the client to 0\.5\.0 or later"):
         async with connected():
             pass
 
@@ -69,8 +69,8 @@ async def test_calls_fail_when_a_client_can_reconnect_only_to_an_old_host(monkey
         Line(cluster.hosts["a"]) as line,
         quorate.connect(line.address, **PATIENT) as client,
     ):
-        monkeypatch.setattr(connection, "VERSION", "0.3.0")
+        monkeypatch.setattr(connection, "VERSION", "0.4.0")
         await line.drop_connections()
-        with pytest.raises(quorate.ConfigError, match=r"runs quorate 0\.3\.0.*upgrade the hosts"):
+        with pytest.raises(quorate.ConfigError, match=r"runs quorate 0\.4\.0.*upgrade the hosts"):
             await client.kv.get("k")
     assert caplog.text.count("this client cannot use the host") == 1

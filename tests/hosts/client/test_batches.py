@@ -14,7 +14,7 @@ from quorate.core.machine.records import KvRecord
 from quorate.core.values import codec
 from quorate.core.values.value_checks import VALUE_DEPTH_MAX
 from quorate.hosts.client import frames
-from quorate.hosts.client.values import as_cbor, pack, unpack
+from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.server.rpc.connection import CallHandler
 from tests.hosts.client.cluster_support import connected, scenario
 
@@ -23,36 +23,32 @@ pytestmark = pytest.mark.sockets
 SCALARS = st.none() | st.booleans() | st.integers() | st.text() | st.binary()
 LEAVES = SCALARS | st.floats(allow_nan=False) | st.just({"at": datetime(2027, 1, 1, tzinfo=UTC)})
 ROWS = st.lists(st.builds(KvRecord, st.text(), st.binary(), *[st.integers(0, 2**64 - 1)] * 4))
+FORCES_CBOR = 1 << 64
+"""MessagePack cannot represent it."""
 
 
 @settings(max_examples=60)
 @given(st.recursive(LEAVES | ROWS, lambda parts: st.lists(parts) | st.tuples(parts), max_leaves=6))
 def test_both_encodings_of_a_body_give_the_same_value(value):
-    for is_compact in (True, False):
-        assert repr(unpack(pack(value, "", is_compact=is_compact))) == repr(value)
+    for body in (value, (value, FORCES_CBOR)):
+        assert repr(unpack(pack(body, ""))) == repr(body)
 
 
-@pytest.mark.parametrize("args", [(), ("k", [1, (b"v", {"a": 1.5})]), (1 << 64,), (-(1 << 63),)])
-def test_a_host_of_the_previous_release_gets_cbor(args):
-    assert as_cbor(pack(args, "")) == pack(args, "", is_compact=False)
-
-
-@pytest.mark.parametrize("is_compact", [True, False])
-def test_a_long_list_of_values_is_encoded_in_one_piece(is_compact):
+@pytest.mark.parametrize("beside", [0, FORCES_CBOR])
+def test_a_long_list_of_values_is_encoded_in_one_piece(beside):
     rows = [{"number": number} for number in range(100)]
-    body = pack(rows, "", is_compact=is_compact)
+    body = pack((rows, beside), "")
     assert codec.encode_value(rows) in body
-    assert unpack(body) == rows
+    assert unpack(body) == (rows, beside)
     deepest = reduce(lambda inner, _: {"a": inner}, range(VALUE_DEPTH_MAX), 1)
     for mixed in ([*rows, (1, 2)], [*rows, deepest]):
-        assert unpack(pack(mixed, "", is_compact=is_compact)) == mixed
+        assert unpack(pack((mixed, beside), "")) == (mixed, beside)
 
 
-@pytest.mark.parametrize("number", [7, 1 << 64])
-def test_an_untagged_body_reaches_a_host_of_either_release(number):
+@pytest.mark.parametrize("number", [7, FORCES_CBOR])
+def test_an_untagged_body_takes_any_integer(number):
     body = pack(("name", [number, b"v", None]), "", is_untagged=True)
     assert list(unpack(body)) == ["name", [number, b"v", None]]
-    assert as_cbor(body) == pack(("name", [number, b"v", None]), "", is_compact=False)
 
 
 @pytest.mark.parametrize("depth", [40, 100_000])
@@ -61,10 +57,8 @@ def test_a_deeply_nested_body_is_malformed(depth):
         unpack(b"\xdc\0\1" + b"\x92\xa4list" * depth + b"\0")
 
 
-@pytest.mark.parametrize("protocol", frames.PROTOCOLS[:2])
 @scenario
-async def test_a_bad_call_or_value_fails_alone(protocol, monkeypatch):
-    monkeypatch.setattr(frames, "PROTOCOLS", (protocol,))
+async def test_a_bad_call_or_value_fails_alone(monkeypatch):
     sizes, on_message = [], CallHandler.on_message
     monkeypatch.setattr(CallHandler, "on_message", lambda *args: sizes.append(on_message(*args)))
     async with connected() as (host, client):
@@ -75,7 +69,7 @@ async def test_a_bad_call_or_value_fails_alone(protocol, monkeypatch):
         results = await asyncio.gather(*calls, return_exceptions=True)
         assert isinstance(results.pop(4), quorate.UsageError)
         assert sorted(results) == results
-        assert (max(sizes) >= 10) == (protocol == frames.PROTOCOL)
+        assert max(sizes) >= 10
         *values, bad = (record.value for record in await client.kv.range("k/"))
         assert values == list(range(9))
         assert isinstance(bad, quorate.Unreadable)
@@ -96,8 +90,8 @@ async def test_a_burst_of_reads_continues_in_parts_and_one_of_writes_whole(
 ):
     sizes, read = [], frames.read_requests
 
-    def read_requests(data, protocol):
-        requests = read(data, protocol)
+    def read_requests(data):
+        requests = read(data)
         sizes.append(sum(request.name != "pulse" for request in requests))
         return requests
 

@@ -99,11 +99,6 @@ async def test_an_unreadable_value_fails_only_its_own_read():
         assert client.statistics()["connections_total"] == 1
 
 
-def test_a_peer_of_the_previous_release_gets_an_error_for_an_unreadable_value():
-    with pytest.raises(quorate.Unreadable):
-        pack(UNREADABLE, "an answer", is_compact=False)
-
-
 def test_only_the_calls_of_stores_leave_a_value_encoded():
     value = EncodedValue(codec.encode_value(DOCUMENT))
     assert unpack(pack((value,), "a call"), "store.change") == (value,)

@@ -10,11 +10,12 @@ import pytest
 
 import quorate
 from quorate.core.machine import commands
+from quorate.core.values import codec
 from quorate.core.values.codec import Malformed
 from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.client import frames
 from quorate.hosts.client.host_only import REFUSED
-from quorate.hosts.client.values import pack, unpack
+from quorate.hosts.client.values import _packed, pack, unpack
 from quorate.hosts.server.rpc import connection
 from tests.certificates import dev_certificates
 from tests.hosts.client.cluster_support import PATIENT, connected, hosts, ports, scenario
@@ -43,8 +44,8 @@ GOOD = [
 ]
 
 
-def call(id_: int, name: str, body: bytes, protocol: str = frames.PROTOCOL) -> bytes:
-    return frames.write([frames.Request(frames.CALL, id_, 1000, name, body)], protocol)
+def call(id_: int, name: str, body: bytes) -> bytes:
+    return frames.write([frames.Request(frames.CALL, id_, 1000, name, body)])
 
 
 def damaged(rng: random.Random, data: bytes) -> bytes:
@@ -52,17 +53,21 @@ def damaged(rng: random.Random, data: bytes) -> bytes:
     return data[:at] + rng.randbytes(rng.choice((0, 1, 1, 1, 4))) + data[at + 1 :]
 
 
-@pytest.mark.parametrize("protocol", frames.PROTOCOLS)
-def test_any_bytes_are_a_frame_or_malformed(protocol: str) -> None:
-    rng, ends = random.Random(protocol), Counter[str]()
+def body_of(args: object, *, is_cbor: bool) -> bytes:
+    return codec.dumps(_packed(args, 0, False)) if is_cbor else pack(args, "")
+
+
+@pytest.mark.parametrize("is_cbor", [False, True])
+def test_any_bytes_are_a_frame_or_malformed(is_cbor: bool) -> None:
+    rng, ends = random.Random(is_cbor), Counter[str]()
     for _ in range(3000):
         name, args = rng.choice(GOOD)
-        body = pack(args, "", is_compact=protocol == frames.PROTOCOL)
-        request = call(1, name, body, protocol)
-        reply = frames.write([frames.Reply(frames.ANSWER, 1, 2, 3, body)], protocol)
+        body = body_of(args, is_cbor=is_cbor)
+        request = call(1, name, body)
+        reply = frames.write([frames.Reply(frames.ANSWER, 1, 2, 3, body)])
         for read, data in ((frames.read_requests, request), (frames.read_replies, reply)):
             try:
-                for frame in read(damaged(rng, data), protocol):
+                for frame in read(damaged(rng, data)):
                     unpack(frame.body)
                 ends["read"] += 1
             except Malformed:
@@ -77,7 +82,7 @@ async def test_every_damaged_call_is_answered(caplog: pytest.LogCaptureFixture) 
         served = connection.CallHandler(cluster.hosts["a"], "admin", lambda *_: None)
         for id_ in range(3000):
             name, args = rng.choice(GOOD)
-            body = pack(args, "", is_compact=id_ % 2)
+            body = body_of(args, is_cbor=id_ % 2 == 0)
             served.on_message(call(id_, name, damaged(rng, body)))
         kinds = {reply.kind for reply in await replies(served, 3000)}
         assert kinds == {frames.ANSWER, frames.ERROR}
@@ -123,11 +128,11 @@ async def test_pages_other_protocols_and_other_frames_are_refused() -> None:
             with pytest.raises(aiohttp.WSServerHandshakeError) as refused:
                 await http.ws_connect(url, **ours | how)
             assert refused.value.status == status
-        async with http.ws_connect(url, **ours, headers={frames.CLIENT_HEADER: "0.4.0 test"}) as ws:
-            [about] = frames.read_replies(await ws.receive_bytes(), ws.protocol)
+        async with http.ws_connect(url, **ours, headers={frames.CLIENT_HEADER: "0.5.0 test"}) as ws:
+            [about] = frames.read_replies(await ws.receive_bytes())
             assert about.kind == frames.ABOUT
             await ws.send_bytes(call(1, "stop", pack((), "")))
-            [refusal] = frames.read_replies(await ws.receive_bytes(), ws.protocol)
+            [refusal] = frames.read_replies(await ws.receive_bytes())
             assert "knows no call" in str(unpack(refusal.body))
             with pytest.raises(quorate.NotCommitted, match="is not accepting clients"):
                 await quorate.connect(ports(cluster), timeout=0.01, silence=60).start()

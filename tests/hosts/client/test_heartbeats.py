@@ -29,8 +29,6 @@ pytestmark = pytest.mark.processes
 class FakeHost:
     """The client's end of a WebSocket to a host that answers every call like a pulse."""
 
-    protocol = frames.PROTOCOL
-
     def __init__(self) -> None:
         self.hears = self.beats = self.serves = True
         self.pulses = self.revision = 0
@@ -38,7 +36,7 @@ class FakeHost:
 
     def _reply(self, kind: int, id_: int, value: object) -> None:
         reply = frames.Reply(kind, id_, self.revision, 0, pack(value, ""))
-        self._replies.put_nowait(frames.write([reply], self.protocol))
+        self._replies.put_nowait(frames.write([reply]))
 
     async def beat(self) -> None:
         while True:
@@ -48,7 +46,7 @@ class FakeHost:
 
     async def send_bytes(self, data: bytes) -> None:
         if self.hears:
-            for request in frames.read_requests(data, self.protocol):
+            for request in frames.read_requests(data):
                 self.pulses += 1
                 self._reply(frames.ANSWER, request.id, ("a", "c", self.serves))
 

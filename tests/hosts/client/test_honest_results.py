@@ -10,7 +10,7 @@ import quorate.sync
 from quorate import If, Then, get_prefix, value
 from quorate.hosts.cli.main import main
 from tests.hosts import honest_results as checks
-from tests.hosts.client.cluster_support import PATIENT, connected, hosts, ports, scenario
+from tests.hosts.client.cluster_support import connected, scenario
 
 pytestmark = pytest.mark.processes
 
@@ -50,12 +50,3 @@ async def test_a_client_gives_honest_results():
         await client.kv.put("shared", {"a": 1, "b": 2}, request_id="shared")
         for check in (check_sync_api, check_http_and_command_line):
             await asyncio.to_thread(check, host.admin_address)
-
-
-@scenario
-async def test_a_client_may_reuse_an_id_during_an_upgrade():
-    async with (
-        hosts(command_version_max=11) as cluster,
-        quorate.connect(ports(cluster), **PATIENT) as client,
-    ):
-        await checks.reused_ids_in_an_upgrade(client, cluster.hosts["a"])

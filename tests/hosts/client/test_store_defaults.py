@@ -3,35 +3,26 @@
 import pytest
 
 import quorate
-from quorate.hosts.node.host import Host
-from tests.hosts.client.cluster_support import connected, scenario, until
+from tests.hosts.client.cluster_support import connected, scenario
 
 pytestmark = pytest.mark.processes
 
 
 @scenario
-async def test_a_client_names_its_level_so_that_no_host_default_applies(monkeypatch):
+async def test_a_store_is_strong_unless_an_option_is_only_for_weak_writes():
     async with connected() as (_, client):
-        opened, store = [], Host.store
-
-        def record(host, name, **settings):
-            opened.append(settings["consistency"])
-            return store(host, name, **settings)
-
-        monkeypatch.setattr(Host, "store", record)
         receipts = [
             await client.store("s").put("k", 1),
             await client.store("s").put("k", 2, wait_for=1),
             await client.store("s", replicas=3).put("k", 3),
         ]
-        assert opened == [one.achieved for one in receipts] == ["strong", "eventual", "eventual"]
+        assert [one.achieved for one in receipts] == ["strong", "eventual", "eventual"]
         assert await client.store("s").get("k") == 3
 
 
 @scenario
 async def test_a_client_gets_complete_listings_and_honest_deletes(monkeypatch):
-    async with connected() as (host, client):
-        await until(lambda: host.runtime.group.machine.command_version >= 12)
+    async with connected() as (_, client):
         store = client.store("s")
         await store.put("plain", 1)
         await store.pn_counter("count").increment(2)

@@ -15,7 +15,6 @@ from quorate.core.group.admission import flow_of
 from quorate.core.machine import commands, ops
 from quorate.core.machine.agents import agent_commands as agents
 from quorate.core.machine.checks import _TXN_CHECKS, CHECKS
-from quorate.core.machine.downgrade import downgrade
 from quorate.core.machine.jobs import job_commands as jobs
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.request_ids import scope_of
@@ -101,7 +100,7 @@ ROWS = {
     **rows(12, commands.shards_exchange("n", 1, 1), **CLIENT_CONTROL),
 }
 UNLESS_KEY = "; for a write of a key, add it to ops.KEY_WRITES instead"
-CLOSED_VERSION, CLOSED_COMMANDS = 11, 48
+CLOSED_VERSION, CLOSED_COMMANDS = 12, 50
 """The last released command version, and how many commands it has."""
 CODES = {name: code for name, code in vars(ops).items() if type(code) is int and code > 0}
 DOCUMENTED_AS = {"JOBS_RULES": "set_rules", "JOBS_EXPIRE": "expire_takes", "RANGE": "range_"}
@@ -162,9 +161,9 @@ def gaps(row):
     if NS in example and client_may_propose(commands.txn([], [reserved]) if is_step else reserved):
         yield f"refuse reserved namespaces: {where}"
     # An unknown command stops an older member. An unknown step only fails its transaction.
-    is_newer = ROWS[downgrade(example)[0]].version > COMMAND_VERSION_MIN and not is_step
+    is_newer = row.version > COMMAND_VERSION_MIN and not is_step
     if is_newer and client_may_propose(command, row.version - 1):
-        yield f"downgrade it, or raise Unsupported below version {row.version}: {where}"
+        yield f"raise Unsupported below version {row.version}: {where}"
 
 
 @pytest.mark.parametrize("name", CODES)

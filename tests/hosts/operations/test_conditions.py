@@ -6,8 +6,6 @@ from functools import partial
 import pytest
 
 import quorate
-from quorate.core.machine.downgrade import downgrade
-from quorate.core.machine.jobs import job_commands
 from tests.hosts.server.real_hosts import run
 from tests.hosts.server.support import command
 
@@ -71,11 +69,6 @@ async def test_only_the_counted_jobs_are_purged_or_retried(host, session, url, /
         await dead_letter(queue, "b", "a", "d", "f")
         assert await host.request(f"queues.{name}", name=name, revision=seen, **fields) == answer
         assert await statuses(queue) == dict.fromkeys("abdf", "failed") | retried
-
-
-def test_the_previous_command_version_gets_no_revision():
-    assert downgrade(job_commands.cancel("q", 1, "j", 7))[1:] == ("q", 1, "j")
-    assert downgrade(job_commands.retry("q", 1, "j", "r", 7))[1:] == ("q", 1, "j", "r")
 
 
 @on_a_host

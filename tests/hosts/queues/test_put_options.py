@@ -10,7 +10,6 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.jobs import job_commands
 from quorate.core.values import codec
-from quorate.core.version import COMMAND_VERSION
 from quorate.hosts.client.queues import RemoteJobs
 from quorate.hosts.operations import queues as http
 from quorate.hosts.queues.worker_messages import PLAIN, PutOptions, encode_options
@@ -52,7 +51,6 @@ class Link(Mock):
         self.sent = codec.loads(codec.dumps(args))
         handler, call = getattr(handlers, name.removeprefix("jobs.")), Mock()
         call.host.runtime.queues = self.jobs
-        call.host.runtime.group.machine.command_version = COMMAND_VERSION
         return await handler(call, *checked(handler, self.sent, name))
 
 

@@ -5,8 +5,6 @@ from datetime import datetime
 import pytest
 
 import quorate
-from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.version import COMMAND_VERSION_MIN
 from quorate.hosts.runs import schedules
 from tests.hosts.runs.hosts import one_on_b, pause
 
@@ -177,12 +175,3 @@ async def test_a_step_beyond_its_field_is_refused():
         for line in ("*/7 * * * *", "*/60 */24 * */12 *", "*/30 0 7 * * *", "@daily"):
             await runs.schedule("tick", clerk.work(), every=line)
             assert [schedule.every for schedule in await runs.schedules()] == [line]
-
-
-async def test_during_an_upgrade_schedules_are_stored_as_the_previous_release_reads_them():
-    async with VirtualCluster.local(1, command_version_max=COMMAND_VERSION_MIN) as cluster:
-        host = cluster.hosts["a"]
-        clerk = await host.agents.start(Clerk, "clerk")
-        for line, stored in (("@daily", "0 0 * * *"), ("*/90 * * * *", "*/90 * * * *")):
-            await host.runs.schedule("tick", clerk.work(), every=line)
-            assert [schedule.every for schedule in await host.runs.schedules()] == [stored]

@@ -41,7 +41,7 @@ class Connection:
             for name, args in calls
         ]
         requests += [frames.Request(frames.CANCEL, one.id) for one in requests if cancel]
-        self.handler.on_message(frames.write(requests, frames.PROTOCOL))
+        self.handler.on_message(frames.write(requests))
 
     async def answers(self, number):
         ordered = sorted(await replies(self.handler, number), key=lambda reply: reply.id)

@@ -10,7 +10,6 @@ import pytest
 import quorate
 from quorate.core.machine import commands
 from quorate.core.machine.claim_checks import ClaimChecks
-from quorate.core.machine.machine import Machine
 from quorate.hosts.node.disk_space.compaction import LOCK
 from quorate.hosts.operations import locks, transactions
 from quorate.hosts.operations.call import Call
@@ -186,7 +185,7 @@ def test_injected_bug_a_token_is_not_checked(monkeypatch, in_cluster):
 
 
 @served
-async def test_a_fence_that_cannot_be_checked_is_refused(host, http, url, /, monkeypatch):
+async def test_a_fence_that_cannot_be_checked_is_refused(host, http, url):
     ask = partial(send, http, url)
     async with host.lock("l", shared=True) as shared:
         for query in ("lock=l", "token=1", "lock=&token=1", "lock=l&election=l&token=1"):
@@ -200,9 +199,6 @@ async def test_a_fence_that_cannot_be_checked_is_refused(host, http, url, /, mon
         async with client.lock("outer"):
             with pytest.raises(quorate.UsageError, match="fenced by its block"):
                 await client.request("kv.put", key="k", value=2, lock="l", token=token)
-    with monkeypatch.context() as patch:
-        patch.setattr(Machine, "command_version", 11)
-        assert "version 12" in (await ask(f"PUT kv/k?lock=l&token={token}", 2))[1]["detail"]
     assert await host.kv.get("k") == 1
 
 

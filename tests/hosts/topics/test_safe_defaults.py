@@ -7,7 +7,6 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
-from quorate.core.version import COMMAND_VERSION_MIN
 from quorate.hosts.topics import backlog, consumer_groups, retention, rows
 from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, values
@@ -182,21 +181,13 @@ async def test_a_group_that_fell_behind_before_the_upgrade_is_protected_once_it_
         await stopped_group(topic)
         with monkeypatch.context() as before_the_upgrade:
             for module in (backlog, retention):
-                before_the_upgrade.setattr(module, "SAFE_DEFAULTS_VERSION", 99)
+                before_the_upgrade.setattr(module, "is_protected", lambda *_: False)
             await fill(topic, LIMIT_MESSAGES + 5)
         assert len(
             await fill(topic, 2 * LIMIT_MESSAGES)
         ) == 2 * LIMIT_MESSAGES and not await warnings(host)
         await run_for(2, topic.watch(group="g").work(lambda _: None))
         assert len(await fill(topic, 2 * LIMIT_MESSAGES)) < 2 * LIMIT_MESSAGES
-
-
-async def test_the_previous_command_version_drops_and_refuses_nothing_new():
-    async with hosts(command_version_max=COMMAND_VERSION_MIN) as (_, host):
-        topic = host.topic("t")
-        await stopped_group(topic)
-        assert len(await fill(topic, 2 * LIMIT_MESSAGES)) == 2 * LIMIT_MESSAGES
-        assert (await topic.info())["messages"] == LIMIT_MESSAGES
 
 
 async def test_of_two_patterns_for_one_group_only_the_first_is_accepted():

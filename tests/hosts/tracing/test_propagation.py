@@ -9,7 +9,6 @@ import pytest
 
 import quorate
 from quorate.hosts.agents.reminders.metadata import NAMESPACE
-from quorate.hosts.agents.state.buffer import OLD_STRONG_LIMITS
 from quorate.hosts.cli.logs import LogLines
 from tests.hosts.runs.hosts import one_on_b, pause
 from tests.hosts.tracing.witness import NOTHING, ORDER, SEEN, TRACE, Witness, an_order, had, see
@@ -214,7 +213,7 @@ async def test_the_request_id_is_that_of_the_call_at_hand():
 
 async def test_reminders_and_timers_keep_what_they_were_set_with(monkeypatch):
     monkeypatch.setattr("quorate.hosts.agents.reminders.metadata.REST_S", 0)
-    monkeypatch.setattr("quorate.hosts.agents.state.commit.STRONG_LIMITS", OLD_STRONG_LIMITS)
+    monkeypatch.setattr("quorate.hosts.agents.state.buffer.STRONG_WRITES_MAX", 120)
 
     async with one_on_b(Witness) as (cluster, one):
         a = cluster.hosts["a"]

@@ -52,10 +52,10 @@ async def _ask_as_client(host: quorate.Host, agent: str, calls: list[tuple[str, 
     for id_, args in enumerate(calls, 1):
         body = pack(((agent, "serve", encode_call(args, {}, ""), dict[str, Any](), None),), "")
         request = frames.Request(frames.CALL, id_, timeout_ms, "agents.ask", body)
-        handler.on_message(frames.write([request], frames.PROTOCOL))
+        handler.on_message(frames.write([request]))
     answered = 0
     while answered < len(calls):
-        for reply in frames.read_replies(await handler.next_message(), frames.PROTOCOL):
+        for reply in frames.read_replies(await handler.next_message()):
             answered += 1
             if reply.kind == frames.ERROR:
                 raise unpack(reply.body)

@@ -1,16 +1,14 @@
-"""A `datetime` or a `time` keeps its named zone, in a form that the previous release can read."""
+"""A `datetime` or a `time` keeps its named zone, in a form that any CBOR decoder can read."""
 
 from dataclasses import dataclass
 from datetime import datetime, time, timedelta
 from zoneinfo import ZoneInfo
 
-import cbor2  # tidy-ok: the decoder of the previous release
+import cbor2  # tidy-ok: a decoder that knows nothing of named zones
 import msgspec  # tidy-ok: as above
 import pydantic
 import pytest
 
-from quorate.core.machine import commands
-from quorate.core.machine.downgrade import downgrade
 from quorate.core.values import codec, typed
 from quorate.core.values.typed import zones
 
@@ -72,12 +70,6 @@ def test_a_time_keeps_its_zone_and_plain_parsers_ignore_it():
 def test_a_host_without_the_zone_reads_the_offset(monkeypatch):
     monkeypatch.setattr(zones, "_zone", lambda _: None)
     assert stored(NOON).isoformat() == NOON.isoformat() and stored(NOON).tzinfo is not PARIS
-
-
-def test_a_group_of_the_previous_version_stores_the_offset():
-    fixed = datetime.fromisoformat(NOON.isoformat())
-    new, old = (commands.put("k", codec.encode_value([value])) for value in (NOON, fixed))
-    assert new != old == downgrade(new)
 
 
 @pytest.mark.parametrize("has_bug", [False, True])

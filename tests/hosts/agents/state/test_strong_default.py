@@ -12,7 +12,6 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.replica import redo_log
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.buffer import Draft
-from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.recovery import StateRecovery
 from quorate.hosts.agents.state.recovery_rpc import RecoveryRpc
 from tests.async_tests import run_test
@@ -148,15 +147,6 @@ async def test_an_agent_that_is_started_with_split_brain_is_eventual():
         assert receipts[-1].index is None
 
 
-async def test_an_unset_level_is_eventual_during_an_upgrade():
-    async with on_a_follower(command_version_max=11) as (_, _, tally, _):
-        await tally.write({})
-        assert receipts[-1].index is None
-        await tally.fill(2000, 1)
-        with pytest.raises(quorate.LimitExceeded, match="120 strong writes"):
-            await tally.options(consistency="strong").fill(121, 1)
-
-
 @pytest.mark.parametrize("kind", KINDS)
 async def test_turns_that_share_a_commit_see_each_other_and_fail_alone(kind):
     async with one_on_b(Sharing) as (cluster, tally):
@@ -194,7 +184,7 @@ async def test_a_log_of_eventual_events_keeps_its_version_and_cursors():
     ("bug", "test", "arguments"),
     [
         (
-            (Progress, "has_safe_defaults", False),
+            (AgentState, "_can_be_strong", False),
             test_an_acknowledged_turn_outlives_its_host,
             {"kind": "value"},
         ),

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 import pytest
 
 from quorate.core.errors import LimitExceeded, NoQuorum, Refused, UsageError, WrongType
-from quorate.hosts.agents.state.buffer import StrongLimits
 from quorate.hosts.agents.state.keys import NAMESPACE
 from tests.hosts.agents.state.state_cluster import StateCluster
 
@@ -252,12 +251,12 @@ async def test_crdt_usage_is_recounted_before_a_turn_is_refused(harness: StateCl
     assert agent.progress.usage.total < 3000
 
 
-async def test_one_turn_has_its_own_limits(harness: StateCluster) -> None:
+async def test_one_turn_has_its_own_limits(harness: StateCluster, monkeypatch) -> None:
     agent = await harness.agent()
-    async with agent.turn() as turn:
+    async with agent.turn():
         with pytest.raises(LimitExceeded, match="one turn writes"):
             await agent.state.put("k", b"x" * 1_000_000)
-        agent.state.begin(turn).limits = StrongLimits(120, 1 << 20)
+        monkeypatch.setattr("quorate.hosts.agents.state.buffer.STRONG_WRITES_MAX", 120)
         for number in range(120):
             await agent.state.put(f"s{number}", 1, consistency="strong")
         with pytest.raises(LimitExceeded, match="strong writes"):

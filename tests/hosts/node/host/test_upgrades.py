@@ -9,13 +9,15 @@ from quorate.core.wire.peer_metadata import checked
 from quorate.hosts.operations.formatting import tables
 from tests.hosts.node.host.support import on_cluster
 from tests.hosts.runs.hosts import pause
+from tests.scenarios import lower_floor
 
 FORMER = COMMAND_VERSION - 1
 
 
 @pytest.fixture
 def old_hosts(monkeypatch):
-    """Return the set of hosts that announce only `FORMER`."""
+    """Return the set of hosts that announce only `FORMER`, which becomes the floor."""
+    lower_floor(monkeypatch, FORMER)
     announcement, old = CommandVersions.announcement, set()
 
     def announce(self):
