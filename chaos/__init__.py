@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Any
 
-from quorate.chaos.experiment.records import append
+from quorate.chaos.process.records import append
 
 if TYPE_CHECKING:
     from quorate.chaos.live.runner.options import RunResult

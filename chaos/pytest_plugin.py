@@ -394,6 +394,6 @@ cluster, nemesis, history = map(_for_marked_tests, ("cluster", "nemesis", "histo
 @pytest.fixture
 def _quorate_virtual() -> Any:
     """Provide the class that `quorate_cluster` uses for `virtual=True`."""
-    from quorate.chaos.virtual.cluster_fixture import VirtualRun
+    from quorate.chaos.application.cluster_fixture import VirtualRun
 
     return VirtualRun

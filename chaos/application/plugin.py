@@ -18,8 +18,8 @@ import pytest
 from quorate.core.telemetry.usage_warnings import log as usage_log
 
 if TYPE_CHECKING:
+    from quorate.chaos.application.cluster_fixture import VirtualRun
     from quorate.chaos.application.replay import Result
-    from quorate.chaos.virtual.cluster_fixture import VirtualRun
 
 SHRINK_S = 30.0
 SHRUNK_TESTS_MAX = 3

@@ -4,7 +4,6 @@ from collections.abc import Callable
 from functools import partial
 
 from quorate.chaos.application.call_observer import Call
-from quorate.chaos.selftest.subjects.routine.workload import Ledger
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.coordination.leases import REVOKED, STOPPED, STOPPING
 from quorate.core.errors import BreakerOpen, LockLost, Overloaded, Stopped, Timeout, Unavailable
@@ -37,7 +36,8 @@ class SituationCounter:
         self._cluster = cluster
         self._world = cluster.world
         self.has_faults = has_faults
-        self._ledger = Ledger(cluster.world)
+        self._started: set[str] = set()
+        """The steps and jobs that have begun, and that have no reason to begin again."""
         self._lost_agents: dict[str, object] = {}
         """The host on which each agent was lost, until the agent is active again."""
         self._passivations: dict[object, object] = {}
@@ -92,10 +92,12 @@ class SituationCounter:
         """Count a step or a job that starts again. Under deploys alone, that is a violation."""
         if call.is_replayed:
             self._world.reached("a replayed run")
-        if call.work_id in self._ledger.started:
+        if call.work_id in self._started:
             self._world.reached("a repeated step" if call.run else "a repeated job")
-        if call.work_id:
-            self._ledger.begin(call.work_id, is_checked=self._is_checked)
+            if self._is_checked:
+                self._world.find(f"{call.work_id} started twice")
+        elif call.work_id:
+            self._started.add(call.work_id)
 
     def on_end(self, call: Call) -> None:
         """Count a call that failed. Under deploys alone, one with time to wait must not fail."""
@@ -107,7 +109,7 @@ class SituationCounter:
             if issubclass(error, Exception) or (
                 is_undisturbed and (call.error_class or not call.run)
             ):
-                self._ledger.started.discard(call.work_id)
+                self._started.discard(call.work_id)
             return
         if error is LockLost and call.text.startswith("lock"):  # before the lease's listeners knew
             self._world.reached("a lost lock")

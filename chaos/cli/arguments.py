@@ -10,6 +10,7 @@ from quorate.chaos.live.runner.options import EXIT_CODES, RunOptions
 from quorate.core.errors import UsageError
 from quorate.hosts.cli.parser import Parser
 from quorate.hosts.settings.path_arguments import path_string
+lazy from quorate.chaos.selftest.mutants.catalogue import live_path
 
 EPILOG = """\
 exit codes: {codes}, wrong usage 2, interrupted 130
@@ -183,7 +184,7 @@ def options_of(args: argparse.Namespace) -> RunOptions:
         rate=args.rate,
         clients=args.clients,
         folder=args.folder,
-        plant=getattr(args, "plant", None),
+        plant=live_path(args.plant) if getattr(args, "plant", None) else None,
         settings=dict(_setting(text) for text in args.set),
         report=not args.no_report,
     )

@@ -19,6 +19,8 @@ from quorate.chaos.live.runner.options import RunResult
 from quorate.chaos.live.runner.progress import Echo
 from quorate.core.errors import UsageError
 from quorate.hosts.settings.loop import run as run_loop
+lazy from quorate.chaos.selftest.mutants.catalogue import live_path
+lazy from quorate.chaos.selftest.mutants.simulated import virtual_path
 
 
 def run_file(args: argparse.Namespace, echo: Echo) -> int:
@@ -50,7 +52,8 @@ def run_file(args: argparse.Namespace, echo: Echo) -> int:
         return 2
     if "--seed" in args.given:
         experiment = replace(experiment, seed=integer(args.seed, "--seed", 0, 2**SEED_BITS_MAX - 1))
-    folder, plant, report = args.folder, args.plant, not args.no_report
+    plant = (virtual_path if args.virtual else live_path)(args.plant) if args.plant else None
+    folder, report = args.folder, not args.no_report
 
     async def live() -> RunResult:
         task = asyncio.current_task()

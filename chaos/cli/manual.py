@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any
 
 from quorate.chaos.live.cluster.links import Condition, proxy_name
-from quorate.chaos.live.runner.folder import running_lab
 from quorate.chaos.live.runner.options import RunOptions
 from quorate.chaos.live.runner.progress import Echo
 from quorate.chaos.live.runner.runner import Run
 from quorate.chaos.live.toxiproxy.api import ToxiproxyApi
+from quorate.chaos.process.lab_state import running_lab
 from quorate.core.errors import UsageError
 
 HOLE = Condition("black_hole")

@@ -14,8 +14,8 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, ClassVar
 
-from quorate.chaos.live.cluster.client import Client
 from quorate.chaos.workloads.agents import Teller
+from quorate.chaos.workloads.client import Client
 from quorate.chaos.workloads.workload import Workload
 from quorate.core.errors import AgentNotFound, QuorateError, Timeout
 from quorate.hosts.agents.model.hooks import shared

@@ -6,7 +6,7 @@ Each method calls the public API once, without retries, so that the scenario see
 import json
 from typing import Any, ClassVar
 
-from quorate.chaos.live.cluster.client import Client
+from quorate.chaos.workloads.client import Client
 from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.guarantees.levels import bounded
 from quorate.consistency.store.receipts import Receipt

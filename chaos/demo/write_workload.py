@@ -20,7 +20,7 @@ from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.core.errors import QuorateError
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
 
 REPORT_S = 0.02
 REFUSED_PAUSE_S = 0.05

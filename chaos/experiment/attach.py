@@ -16,6 +16,7 @@ from typing import Any, Final
 from quorate.chaos.experiment import worker
 from quorate.chaos.experiment.model import MANAGED
 from quorate.chaos.live.cluster import host_faults
+from quorate.chaos.patches import inject
 from quorate.chaos.process.worker import take_standard_streams
 from quorate.core.errors import UsageError
 from quorate.hosts.client import client
@@ -50,10 +51,7 @@ class _ProgramWorker(worker.ExperimentWorker):
 def attach() -> None:
     """Patch `connect` and `Host` in this process. `import quorate` calls this in an experiment."""
     settings: dict[str, Any] = json.loads(os.environ[SETTINGS_VARIABLE])
-    if settings["plant"]:
-        from quorate.chaos.selftest.mutants.catalogue import apply
-
-        apply(settings["plant"])
+    inject(settings["plant"])
     _attach_clients(settings["admins"], Path(settings["connects"]))
     _attach_host(settings)
 

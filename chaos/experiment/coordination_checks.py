@@ -8,7 +8,7 @@ from collections.abc import Collection, Sequence
 from itertools import pairwise
 
 from quorate.chaos.experiment.model import Expectation
-from quorate.chaos.experiment.records import Record
+from quorate.chaos.process.records import Record
 from quorate.chaos.report.fault_spans import Fault
 from quorate.chaos.report.units import many, seconds
 from quorate.consistency.check.verdict import Word

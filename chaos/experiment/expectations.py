@@ -20,8 +20,8 @@ from quorate.chaos.experiment.coordination_checks import Finding, check_coordina
 from quorate.chaos.experiment.model import ABOUT_RECORDS, Expectation, Experiment, client_operations
 from quorate.chaos.experiment.module_state import Variable
 from quorate.chaos.experiment.parse_expectations import STOP_MIN_S, concerns, interval_s
-from quorate.chaos.experiment.records import read_records
 from quorate.chaos.experiment.user_checks import agent_calls, check
+from quorate.chaos.process.records import read_records
 from quorate.chaos.report import units
 from quorate.chaos.report.fault_spans import Fault, Frame, film
 from quorate.chaos.report.outages import OUTAGE_MIN_S, Outage, Period, measure

@@ -21,6 +21,7 @@ from quorate.chaos.live.cluster.links import Condition
 from quorate.chaos.live.faults.fault import inject_fault
 from quorate.chaos.live.runner.options import RunResult
 from quorate.chaos.live.runner.progress import Echo, quiet
+from quorate.chaos.patches import changes_of
 from quorate.chaos.process.errors import LabError
 
 POLL_S = 0.01
@@ -117,7 +118,7 @@ async def run_live(
     Args:
         experiment: What to run.
         folder: The folder in which the run's own folder is created.
-        plant: The name of a known bug to inject into the hosts.
+        plant: A bug to inject into the hosts, as "module:name". See `patches.changes_of`.
         echo: Receives each progress line.
         report: Whether to write the HTML report.
 
@@ -127,10 +128,7 @@ async def run_live(
     Raises:
         UsageError: There is no such bug, or an agent class cannot be loaded.
     """
-    if plant:
-        from quorate.chaos.selftest.mutants.catalogue import portable_mutant
-
-        portable_mutant(plant)
+    changes_of(plant)  # an unknown bug fails here, instead of in every host
     options = options_for(experiment, folder, plant, report=report)
     run = _LiveRun(experiment, options, echo)
     run.worker |= worker.settings_for(experiment)

@@ -10,13 +10,14 @@ from typing import Any, ClassVar, cast
 from quorate.chaos.experiment.expectations import SKIPPED, evaluate, never_acknowledged
 from quorate.chaos.experiment.model import Experiment
 from quorate.chaos.experiment.module_state import Variable
-from quorate.chaos.experiment.records import read_records
 from quorate.chaos.experiment.timeline_runner import Send, Stage, Timeline
 from quorate.chaos.experiment.workload import MixWorkload, workload_for
 from quorate.chaos.live.runner import verdicts
 from quorate.chaos.live.runner.options import RunOptions
 from quorate.chaos.live.runner.progress import Echo
 from quorate.chaos.live.runner.runner import Run
+from quorate.chaos.patches import bug_name
+from quorate.chaos.process.records import read_records
 from quorate.chaos.report.run_data import RunData, calls_of, faults_of
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict, Word
@@ -52,7 +53,8 @@ def options_for(
 ) -> ExperimentOptions:
     """Return the options of one run; see `run_live`."""
     words = ["quorate", "chaos", "run", str(experiment.path), "--seed", str(experiment.seed)]
-    words += [*(["--virtual"] if virtual else []), *(["--plant", plant] if plant else [])]
+    name = bug_name(plant)
+    words += [*(["--virtual"] if virtual else []), *(["--plant", name] if name else [])]
     return ExperimentOptions(
         workload=experiment.name,
         hosts=len(experiment.hosts),

@@ -12,7 +12,7 @@ from types import FrameType
 from typing import Any
 
 from quorate.chaos.experiment.module_state import Variable, hidden
-from quorate.chaos.experiment.records import Record
+from quorate.chaos.process.records import Record
 from quorate.chaos.report.run_data import Call
 from quorate.consistency.check.verdict import Word
 from quorate.core.values.codec import decode_value

@@ -4,26 +4,23 @@ import asyncio
 import json
 import re
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import suppress
 from functools import partial
 from math import inf
 from pathlib import Path
 from typing import ClassVar
 
-from quorate.chaos.experiment import records
 from quorate.chaos.experiment.model import Experiment, Operation
 from quorate.chaos.experiment.run import ExperimentRun, options_for
 from quorate.chaos.faults.partitions import Pair
-from quorate.chaos.live.cluster.client import Client
 from quorate.chaos.live.cluster.links import Condition
 from quorate.chaos.live.runner.options import RunResult
 from quorate.chaos.live.runner.progress import Echo, quiet
 from quorate.chaos.live.runner.runner import DOUBTS_MAX
 from quorate.chaos.live.runner.verdicts import Summary
-from quorate.chaos.patches import changed
+from quorate.chaos.patches import changed, changes_of
+from quorate.chaos.process import records
 from quorate.chaos.process.errors import LabError
-from quorate.chaos.selftest.mutants.catalogue import live_mutant, virtual_mutants
-from quorate.chaos.selftest.mutants.simulator_patches import FOLDER_BUGS
 from quorate.chaos.virtual import run as simulator
 from quorate.chaos.virtual.garbage import collected_once
 from quorate.chaos.virtual.loop import IncarnationLoop, where
@@ -35,6 +32,7 @@ from quorate.chaos.virtual.stdlib_patches import StdlibPatches
 from quorate.chaos.virtual.time import MachineClock, Process
 from quorate.chaos.virtual.workload import WorkloadSubject
 from quorate.chaos.virtual.world import World
+from quorate.chaos.workloads.client import Client
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Anomaly, Verdict
 from quorate.core.errors import QuorateError, UsageError
@@ -320,15 +318,6 @@ class _VirtualRun(ExperimentRun):
         return super()._summary(history, evaluated, per_s)
 
 
-def _injected(bug: str | None) -> AbstractContextManager[None]:
-    if not bug:
-        return nullcontext()
-    if bug in FOLDER_BUGS:
-        return changed(FOLDER_BUGS[bug])
-    simulated = {mutant.name: mutant for mutant in virtual_mutants()}
-    return (simulated.get(bug) or live_mutant(bug)[0]).injected()
-
-
 def run_virtual(
     experiment: Experiment,
     *,
@@ -344,7 +333,7 @@ def run_virtual(
     Args:
         experiment: What to run.
         folder: The folder in which the run's own folder is created.
-        plant: The name of a known bug to inject into the hosts.
+        plant: A bug to inject into the hosts, as "module:name". See `patches.changes_of`.
         echo: Receives each progress line.
         report: Whether to write the HTML report.
 
@@ -360,5 +349,5 @@ def run_virtual(
             "`command` and [clients] are real processes: omit --virtual, or use `on_start` instead"
         )
     options = options_for(experiment, folder, plant, report=report, virtual=True)
-    with _injected(plant):
+    with changed(changes_of(plant)):
         return _VirtualRun(experiment, options, echo).simulate()

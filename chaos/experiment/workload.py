@@ -25,7 +25,7 @@ from quorate.core.values.codec import encode_value
 from quorate.hosts.testing.cluster_programs import HostPrograms
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
     from quorate.consistency.store.receipts import Entry, Version
     from quorate.consistency.store.store import Store
 

@@ -13,7 +13,7 @@ from typing import Any, cast
 
 from aiohttp import web
 
-from quorate.chaos.live.runner.folder import running_lab
+from quorate.chaos.process.lab_state import running_lab
 from quorate.chaos.report import run_list
 from quorate.chaos.report.page import REPORT, page
 from quorate.chaos.report.png import PNG

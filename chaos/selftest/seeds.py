@@ -17,19 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.chaos.selftest.catalogue import MUTANTS, subject_of
-from quorate.chaos.selftest.subjects.attempts import configuration as attempts
-from quorate.chaos.selftest.subjects.liveness import configuration as liveness
-from quorate.chaos.selftest.subjects.mixed.configuration import (
-    MIXED,
-    draw_configuration,
-    draw_options,
-)
-from quorate.chaos.selftest.subjects.order.subject import ORDER
-from quorate.chaos.selftest.subjects.overload import configuration as overload
-from quorate.chaos.selftest.subjects.routine import subject as routine
-from quorate.chaos.selftest.subjects.stores import partitions
-from quorate.chaos.virtual.draw import draw
-from quorate.chaos.virtual.faults import possible
+from quorate.chaos.selftest.subjects.mixed.configuration import MIXED
 from quorate.chaos.virtual.garbage import collected_once
 from quorate.chaos.virtual.options import SECONDS, Options
 from quorate.chaos.virtual.run import Report, Run
@@ -62,28 +50,12 @@ class BatchOptions:
     def options(self, seed: int) -> Options:
         """Return the options of the run for `seed`."""
         subject = self.subject(seed)
-        more: dict[str, Any] = {"seconds": self.seconds, "hosts": self.hosts}
-        if self.plant is not None:
-            more |= MUTANTS[self.plant].world
+        choices: dict[str, Any] = {"seconds": self.seconds, "hosts": self.hosts}
         if subject == MIXED:
-            configuration = draw_configuration(seed, more.pop("hosts"), self.features)
-            options = draw_options(seed, configuration, **more)
-        elif subject == attempts.ATTEMPTS:
-            options = attempts.draw_options(seed, **more)
-        elif subject == liveness.LIVENESS:
-            options = liveness.draw_options(seed, **more)
-        elif subject == overload.OVERLOAD:
-            del more["seconds"]  # the seed draws the length of the burst
-            options = overload.draw_options(seed, **more)
-        elif subject == routine.ROUTINE:
-            options = routine.draw_options(seed, hosts=self.hosts)
-        else:
-            if subject == "levels":
-                more["hosts"] = more["hosts"] or (3, 5, 1, 3, 5)[seed % 5]
-            more.setdefault("kinds", possible(subject_of(subject).kinds, more["hosts"] or 3))
-            options = draw(seed, (subject, ORDER) if subject == "agents" else (subject,), **more)
-        if partitions.PARTITIONS in options.subjects:
-            options = partitions.extended(options)
+            choices["features"] = self.features
+        if self.plant is not None:
+            choices |= MUTANTS[self.plant].world
+        options = subject_of(subject).draw_options(seed, subject, **choices)
         planned = [one for name in options.subjects for one in subject_of(name).planned(options)]
         in_order = sorted((*options.faults, *planned), key=lambda fault: fault.at_s)
         options = replace(options, faults=tuple(in_order))

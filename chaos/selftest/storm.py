@@ -16,6 +16,8 @@ from quorate.chaos.live.cluster.cluster import LabCluster
 from quorate.chaos.live.runner.options import RunOptions
 from quorate.chaos.live.runner.progress import Echo, quiet
 from quorate.chaos.live.runner.runner import Run
+from quorate.chaos.patches import bug_name
+from quorate.chaos.selftest.mutants.catalogue import live_path
 from quorate.core.errors import UsageError
 
 COMMAND = "python -m quorate.chaos.selftest.storm"
@@ -28,7 +30,7 @@ class StormOptions(RunOptions):
 
     def command(self) -> str:
         fields = f"--hosts {self.hosts} --seconds {self.seconds:g} --seed {self.seed}"
-        return f"{COMMAND} {fields}" + (f" --plant {self.plant}" if self.plant else "")
+        return f"{COMMAND} {fields}" + (f" --plant {bug_name(self.plant)}" if self.plant else "")
 
 
 class Storm(Run):
@@ -99,6 +101,7 @@ def main(arguments: list[str] | None = None) -> int:
     workload = "quorate.chaos.workloads.runs:StormWorkload"
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # otherwise each restart compiles for seconds
     try:
+        fields["plant"] = fields["plant"] and live_path(fields["plant"])
         options = StormOptions(workload, "kill", calm_s=2.0, **fields)
         storm = Storm(options, lambda text: print(text, file=sys.stderr))
     except UsageError as error:

@@ -3,7 +3,8 @@
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from quorate.chaos.virtual.faults import USUAL
+from quorate.chaos.virtual.draw import draw
+from quorate.chaos.virtual.faults import USUAL, possible
 
 if TYPE_CHECKING:
     from quorate.chaos.patches import Change
@@ -62,6 +63,22 @@ class Subject:
 
     def __init__(self, world: World, options: Options) -> None:
         self.world, self.options = world, options
+
+    @classmethod
+    def draw_options(cls, seed: int, name: str, **choices: Any) -> Options:
+        """Expand a seed into the options of a run. By default, it draws faults from `kinds`.
+
+        Args:
+            seed: Determines every random choice.
+            name: The name under which the subject was chosen, for `Options.subjects`.
+            **choices: What is given instead of drawn. It includes `seconds`, and `hosts`, which is
+                None if the seed decides.
+
+        Returns:
+            The options, which may name further subjects to run beside this one.
+        """
+        choices.setdefault("kinds", possible(cls.kinds, choices["hosts"] or 3))
+        return draw(seed, (name,), **choices)
 
     @classmethod
     def planned(cls, options: Options) -> list[FaultSpec]:

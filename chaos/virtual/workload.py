@@ -12,9 +12,6 @@ from math import ceil
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from quorate.chaos.live.cluster import client as clients
-from quorate.chaos.live.cluster.client import Client
-from quorate.chaos.live.cluster.fenced_resource import Ledger, Resource
 from quorate.chaos.live.runner.options import FAST
 from quorate.chaos.live.runner.verdicts import acknowledged, ask
 from quorate.chaos.virtual.loop import where
@@ -22,7 +19,10 @@ from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
+from quorate.chaos.workloads import client as clients
 from quorate.chaos.workloads.catalogue import workload_of
+from quorate.chaos.workloads.client import Client
+from quorate.chaos.workloads.fenced_resource import Ledger, Resource
 from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check import jsonl
 from quorate.consistency.check.history import Event, History

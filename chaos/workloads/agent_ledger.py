@@ -14,7 +14,7 @@ from quorate.core.values import codec
 from quorate.hosts.agents.state.keys import NAMESPACE, Keys, scope_of
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
 
 BOOK = "book"
 """The key of an agent's book."""

@@ -7,8 +7,8 @@ effect of a superseded epoch. When an owner stops, its children stop on every ho
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from quorate.chaos.live.cluster.client import here
 from quorate.chaos.workloads.agent_ledger import move
+from quorate.chaos.workloads.client import here
 from quorate.chaos.workloads.counter_checker import check_turns
 from quorate.chaos.workloads.fencing_checker import check_fencing
 from quorate.chaos.workloads.outcome_checker import failed_but_applied
@@ -20,7 +20,7 @@ from quorate.hosts.agents.model.hooks import shared
 from quorate.hosts.api.agent import Agent
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
 
 TELLERS = 9
 ACTS = 3

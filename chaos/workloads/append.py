@@ -13,7 +13,7 @@ from quorate.consistency.check.verdict import Verdict
 from quorate.core.coordination.txn import If, Then, get, put, version
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
 
 KEYS = 10
 ROUND_CALLS = 25

@@ -13,7 +13,7 @@ from quorate.consistency.check.history import History, Operation
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
 
 STORE = "availability"
 DEADLINE_S = 2.0

@@ -7,13 +7,13 @@ clients use a new barrier every second.
 from collections import defaultdict
 from typing import TYPE_CHECKING, ClassVar
 
-from quorate.chaos.selftest.subjects.coordination.checker import Wait, early
+from quorate.chaos.workloads.coordination_checker import Wait, early
 from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
 
 PARTIES = 3
 TTL_S = 1.5

@@ -13,7 +13,7 @@ from quorate.core.machine.jobs.job_commands import OUTBOX
 from quorate.hosts.api.agent import Agent
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
     from quorate.hosts.queues.job import Job
     from quorate.hosts.queues.queue import Queue
 

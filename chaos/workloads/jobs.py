@@ -19,7 +19,7 @@ from quorate.core.calls.retry import Retry
 from quorate.core.errors import QuorateError
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
     from quorate.hosts.api.agent import Agent
     from quorate.hosts.queues.queue import Queue
 

@@ -6,13 +6,13 @@ clock. The verdict is unknown if no limit was ever half used.
 
 from typing import TYPE_CHECKING, ClassVar
 
-from quorate.chaos.selftest.subjects.coordination.checker import Take, fullest, total
+from quorate.chaos.workloads.coordination_checker import Take, fullest, total
 from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
 
 AMOUNTS = {"tight": 60, "wide": 3000}
 PER_S = 2.0

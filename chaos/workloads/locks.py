@@ -12,7 +12,7 @@ from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
 
 LOCKS = 6
 TTL_S = 1.5

@@ -33,7 +33,7 @@ from quorate.hosts.agents.model.hooks import shared
 from quorate.hosts.api.agent import Agent
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
 
 STARTERS = 32
 TARGETS_MAX = 3

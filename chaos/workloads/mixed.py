@@ -13,7 +13,7 @@ from quorate.consistency.check.values import show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
 
 STORE = "mixed"
 KEYS = 24

@@ -17,7 +17,7 @@ from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.core.errors import NameTaken
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
 
 NAMES = 6
 EFFECTS_MAX = 5

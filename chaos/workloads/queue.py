@@ -16,7 +16,7 @@ from quorate.hosts.agents.model.hooks import shared
 from quorate.hosts.api.agent import Agent
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
 
 QUEUES = 8
 BURST = 4

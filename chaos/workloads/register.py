@@ -13,7 +13,7 @@ from quorate.consistency.check.verdict import Verdict
 from quorate.core.errors import Refused
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
 
 KEYS = 4
 """The number of keys in use at a time."""

@@ -12,7 +12,6 @@ from functools import cached_property
 from random import Random
 from typing import Any, ClassVar, NamedTuple
 
-from quorate.chaos.live.cluster.client import Client, here
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.workloads.agent_ledger import (
     BOOK,
@@ -22,6 +21,7 @@ from quorate.chaos.workloads.agent_ledger import (
     read_books,
     start_missing,
 )
+from quorate.chaos.workloads.client import Client, here
 from quorate.chaos.workloads.outcome_checker import failed_but_applied
 from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.consistency.check.history import History, Key, Operation

@@ -16,7 +16,7 @@ from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.verdict import Verdict
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
 
 STORE = "sessions"
 SHELF = "sessions"

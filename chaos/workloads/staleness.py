@@ -14,7 +14,7 @@ from quorate.consistency.check.verdict import Verdict
 from quorate.consistency.guarantees.levels import bounded
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
 
 STORE = "staleness"
 BOUNDS_MS = (100, 300, 1000)

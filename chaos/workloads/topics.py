@@ -20,7 +20,7 @@ from quorate.hosts.agents.model.topic_messages import Message, on
 from quorate.hosts.api.agent import Agent
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
     from quorate.hosts.node.host import Host
 
 TOPIC = "news"

@@ -7,7 +7,7 @@ from quorate.consistency.check.history import History, Operation
 from quorate.consistency.check.verdict import Verdict
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
     from quorate.hosts.api.agent import Agent
 
 CALL_S = 3.0

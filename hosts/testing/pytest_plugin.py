@@ -10,7 +10,7 @@ unless the `quorate` marker asks for more.
 
 An `async def` test shares its event loop with the cluster. pytest-asyncio or anyio can run that
 loop; otherwise this plugin does. A plain test passes its coroutines to `quorate_cluster.run`. With
-`virtual=True` the same test runs in virtual time; see `quorate.chaos.virtual.cluster_fixture`.
+`virtual=True` the same test runs in virtual time; see `quorate.chaos.application.cluster_fixture`.
 """
 
 import asyncio

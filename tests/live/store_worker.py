@@ -11,6 +11,7 @@ import sys
 from typing import Any
 
 from quorate import Host
+from quorate.chaos.patches import inject
 from quorate.core.errors import QuorateError
 
 WRITERS = 8
@@ -82,7 +83,7 @@ async def main(parts: dict[str, Any]) -> None:
     if parts["bug"]:
         from quorate.chaos.selftest.mutants import catalogue
 
-        catalogue.apply(parts["bug"])
+        inject(catalogue.live_path(parts["bug"]))
     async with Host(**parts["host"]) as host:
         await host.ready(200)
         worker = Worker(host, parts["run"])

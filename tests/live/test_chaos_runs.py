@@ -20,8 +20,8 @@ import pytest
 
 from quorate import chaos
 from quorate.chaos.live.runner import verdicts
-from quorate.chaos.live.runner.folder import running_lab
 from quorate.chaos.live.runner.options import RunOptions
+from quorate.chaos.process.lab_state import running_lab
 from quorate.chaos.selftest.storm import Storm
 from quorate.consistency.check.jsonl import load
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.chaos.live.runner.folder import running_lab
+from quorate.chaos.process.lab_state import running_lab
 
 EXPERIMENT = """
 hosts = 3

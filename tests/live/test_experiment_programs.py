@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.chaos.experiment.records import read_records
+from quorate.chaos.process.records import read_records
 from tests.chaos.experiment.test_user_code import write
 from tests.live.test_experiment_examples import run
 from tests.tidy.source import ROOT

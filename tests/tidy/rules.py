@@ -30,6 +30,10 @@ FLOORS = {
         *("settings user_code", "agents", "runs", "queues topics", "api", "node"),
         *("operations testing", "client cli", "server sync", "adapters", "ai"),
     ),
+    "chaos": (
+        *("faults patches process", "report workloads", "live", "demo virtual"),
+        *("application experiment", "__init__ pytest_plugin selftest", "cli"),
+    ),
     "hosts/agents": (
         *("model", "directory state", "activation", "messaging placement"),
         *("migration partition reminders", "health ownership"),
@@ -228,13 +232,13 @@ DECIDERS: tuple[str, ...] = (
 
 
 ON_VIRTUAL_LOOPS = (
-    "chaos/virtual/",
+    *("chaos/virtual/", "chaos/application/cluster_fixture.py"),
     *(f"chaos/selftest/{name}/" for name in ("subjects", "programs", "controls/virtual")),
     *(f"chaos/selftest/{name}.py" for name in ("catalogue", "endurance", "seeds")),
 )
 """Their coroutines run in virtual time, so asyncio does not count as I/O there."""
 
-PURE = ("core/", "consistency/", *ON_VIRTUAL_LOOPS)
+PURE = ("core/", "consistency/", "chaos/workloads/coordination_checker.py", *ON_VIRTUAL_LOOPS)
 
 
 def decides(path: str) -> bool:

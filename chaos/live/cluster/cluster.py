@@ -13,10 +13,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Literal, Self
 
-from quorate.chaos.experiment import records
 from quorate.chaos.live.cluster.links import Links, ProxyLinks
 from quorate.chaos.live.cluster.relay import RelayLinks
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
+from quorate.chaos.process import records
 from quorate.chaos.process.child import COMMAND_S, Child, python_command
 from quorate.chaos.process.errors import ChildFailed, LabError
 from quorate.core.system.tasks import run_to_completion

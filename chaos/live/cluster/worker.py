@@ -23,10 +23,11 @@ from random import Random
 from typing import Any
 
 from quorate.chaos.live.cluster import host_faults
-from quorate.chaos.live.cluster.client import Client, open_house
-from quorate.chaos.live.cluster.fenced_resource import Resource
+from quorate.chaos.patches import inject
 from quorate.chaos.process.worker import Command, emit, handlers_of, serve, write
 from quorate.chaos.workloads.catalogue import workload_of
+from quorate.chaos.workloads.client import Client, open_house
+from quorate.chaos.workloads.fenced_resource import Resource
 from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.history import Event
 from quorate.consistency.check.jsonl import dump
@@ -218,11 +219,7 @@ async def main(
 
     `workload` replaces the one that the settings name.
     """
-    plant = settings.get("plant")
-    if plant:
-        from quorate.chaos.selftest.mutants.catalogue import apply
-
-        apply(str(plant))
+    inject(settings.get("plant"))
     try:
         workload = workload or workload_of(str(settings.get("workload", "")))
         host = Host(**{"tune_interpreter": True} | settings["host"])

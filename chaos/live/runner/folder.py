@@ -21,12 +21,12 @@ from pathlib import Path
 from typing import IO, Any
 
 from quorate.chaos.live.runner.edn import edn_lines
+from quorate.chaos.process.lab_state import STATE
 from quorate.consistency.check.history import Event, History, Process, merge, pair
 from quorate.consistency.check.jsonl import dump, read
 from quorate.core.storage.atomic_files import write_atomically
 
 UNSAFE = re.compile(r"[^A-Za-z0-9.,+-]+")
-STATE = "lab.json"
 
 
 class RunFolder:
@@ -130,15 +130,3 @@ def _point(link: Path, target: Path) -> None:
     beside.unlink(missing_ok=True)
     beside.symlink_to(target.name)
     os.replace(beside, link)
-
-
-def running_lab(root: Path) -> dict[str, Any] | None:
-    """Return the recorded state of a running cluster in or under `root`, if there is one."""
-    for path in (root / STATE, *sorted(root.glob(f"*/{STATE}"), reverse=True)):
-        try:
-            body: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
-            os.kill(int(body["pid"]), 0)
-        except OSError, ValueError, KeyError:
-            continue
-        return body
-    return None

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal
 
+from quorate.chaos.patches import bug_name
 from quorate.chaos.report.outages import Service, headline
 from quorate.chaos.report.units import many
 from quorate.consistency.check.verdict import Verdict
@@ -42,7 +43,7 @@ class RunOptions:
     """Clients per host. Defaults to the workload's number."""
     folder: str | Path = "runs"
     plant: str | None = None
-    """The name of a known bug to inject into the hosts."""
+    """A bug to inject into the hosts, as "module:name". See `patches.changes_of`."""
     settings: Mapping[str, Any] = field(default_factory=dict[str, Any])
     """Keyword arguments for every `Host`."""
     calm_s: float = 3.0
@@ -69,8 +70,8 @@ class RunOptions:
         parts = ["quorate", "chaos", "run", "--workload", self.workload, "--nemesis", self.nemesis]
         parts += ["--hosts", str(self.hosts), "--seconds", f"{self.seconds:g}"]
         parts += ["--seed", str(self.seed)]
-        for name in ("rate", "clients", "plant"):
-            value = getattr(self, name)
+        optional = {"rate": self.rate, "clients": self.clients, "plant": bug_name(self.plant)}
+        for name, value in optional.items():
             if value is not None:
                 parts += [f"--{name}", str(value)]
         for name, value in self.settings.items():

@@ -8,6 +8,7 @@ from typing import Any
 
 from quorate.chaos.live.runner.folder import RunFolder
 from quorate.chaos.live.runner.options import RunOptions, RunResult
+from quorate.chaos.patches import bug_name
 from quorate.chaos.report.outages import with_costs
 from quorate.chaos.report.page import REPORT, save_page
 from quorate.chaos.report.run_data import read_folder
@@ -24,7 +25,7 @@ def body_of(options: RunOptions, result: RunResult, more: dict[str, Any]) -> dic
         "nemesis": options.nemesis,
         "seed": options.seed,
         "hosts": list(options.host_ids),
-        "options": options.as_dict(),
+        "options": options.as_dict() | {"plant": bug_name(options.plant)},
         "command": options.command(),
         "versions": versions(),
         "operations": result.operations,

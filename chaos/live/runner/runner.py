@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from quorate.chaos.live.cluster.cluster import WORKER, LabCluster, Network
-from quorate.chaos.live.cluster.fenced_resource import Effect, ResourceServer
 from quorate.chaos.live.nemesis.effect_check import reasons_against
 from quorate.chaos.live.nemesis.nemesis import Nemesis
 from quorate.chaos.live.nemesis.schedule import check_plan, plan_of
@@ -28,6 +27,7 @@ from quorate.chaos.live.runner.raft_invariants import RaftInvariants
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.report.fault_spans import spans
 from quorate.chaos.workloads.catalogue import workload_of
+from quorate.chaos.workloads.fenced_resource import Effect, ResourceServer
 from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict

@@ -3,8 +3,7 @@
 Live workers import this module, so it imports the simulator only when `virtual_mutants` is called.
 """
 
-from contextlib import ExitStack
-
+from quorate.chaos.patches import Change
 from quorate.chaos.selftest.mutants import (
     agents,
     attempts,
@@ -22,6 +21,13 @@ from quorate.chaos.selftest.mutants import (
 )
 from quorate.chaos.selftest.mutants.mutant import LiveTest, Mutant
 from quorate.core.errors import UsageError
+lazy from quorate.chaos.selftest.mutants import (
+    disasters,
+    liveness,
+    overload,
+    routine,
+    simulator_patches,
+)
 
 _MODULES = (raft, machine, coordination, stores, agents, messages, topics, jobs, runs, attempts)
 _PORTABLE = (*(mutant for module in _MODULES for mutant in module.MUTANTS), *programs.MUTANTS)
@@ -34,8 +40,6 @@ LIVE_MUTANTS: dict[str, tuple[Mutant, LiveTest]] = {
 PROGRAM_MUTANTS = {mutant.name: mutant for mutant in _PORTABLE if mutant.promise}
 """The bugs for `quorate chaos programs`."""
 
-_permanent = ExitStack()
-
 
 def virtual_mutants(*subjects: str) -> list[Mutant]:
     """Return the bugs for `quorate chaos virtual`.
@@ -43,14 +47,6 @@ def virtual_mutants(*subjects: str) -> list[Mutant]:
     Args:
         subjects: Return only the bugs that these subjects must detect. Defaults to all subjects.
     """
-    from quorate.chaos.selftest.mutants import (
-        disasters,
-        liveness,
-        overload,
-        routine,
-        simulator_patches,
-    )
-
     simulated = (simulator_patches, disasters, levels, liveness, order, overload, routine)
     return [
         mutant
@@ -88,16 +84,16 @@ def portable_mutant(name: str) -> Mutant:
     return next(named, None) or live_mutant(name)[0]
 
 
-def apply(name: str) -> None:
-    """Inject a bug into this process permanently. Call it before any `Host` is built.
+def changes(name: str) -> tuple[Change, ...]:
+    """Return the patches of a bug for real processes. `patches.changes_of` calls this."""
+    return portable_mutant(name).changes
 
-    Args:
-        name: The value of `--plant`.
+
+def live_path(name: str) -> str:
+    """Return the "module:name" of a bug for real processes.
 
     Raises:
-        UsageError: There is no such bug for real processes.
+        UsageError: There is no such bug.
     """
-    _permanent.enter_context(portable_mutant(name).injected())
-
-
-plant = apply
+    portable_mutant(name)
+    return f"{__name__}:{name}"

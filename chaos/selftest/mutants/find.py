@@ -16,7 +16,7 @@ from typing import Any
 
 from quorate.chaos.live.runner import runner
 from quorate.chaos.live.runner.options import RunOptions, RunResult
-from quorate.chaos.selftest.mutants.catalogue import LIVE_MUTANTS, live_mutant
+from quorate.chaos.selftest.mutants.catalogue import LIVE_MUTANTS, live_mutant, live_path
 from quorate.chaos.selftest.mutants.mutant import LiveTest
 from quorate.consistency.check.jsonl import load
 from quorate.consistency.check.verdict import Anomaly
@@ -58,7 +58,7 @@ async def detect(name: str, test: LiveTest, *, seed: int, seconds: float, folder
         seconds=seconds,
         seed=seed,
         folder=folder,
-        plant=name,
+        plant=live_path(name),
         settings=test.settings,
         calm_s=CALM_S,
         report=False,

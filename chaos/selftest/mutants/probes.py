@@ -11,7 +11,7 @@ from quorate.consistency.check.history import History, Operation
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
 if TYPE_CHECKING:
-    from quorate.chaos.live.cluster.client import Client
+    from quorate.chaos.workloads.client import Client
 
 LOCKS = 5
 TTL_S = 3.0

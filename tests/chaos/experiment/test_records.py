@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from quorate import UsageError, chaos
-from quorate.chaos.experiment import records
 from quorate.chaos.experiment.coordination_checks import check_coordination
 from quorate.chaos.experiment.loader import load
 from quorate.chaos.experiment.parse_expectations import parse_expectation
 from quorate.chaos.experiment.source_text import ExperimentError
+from quorate.chaos.process import records
 from quorate.chaos.report.fault_spans import Fault
 from tests.chaos.experiment.test_user_code import findings, run, write
 

@@ -20,6 +20,7 @@ from quorate.chaos.report.run_list import run_of
 from quorate.chaos.report.sections import who_section
 from quorate.chaos.report.time_buckets import grid
 from quorate.chaos.selftest.mutants import catalogue
+from quorate.chaos.selftest.mutants.simulated import virtual_path
 from quorate.chaos.selftest.mutants.simulator_patches import FOLDER_BUGS
 from quorate.hosts.node.datadir import folder as data_folder
 
@@ -130,7 +131,7 @@ def test_a_seed_repeats_its_run_and_the_report_says_what_the_faults_mean(tmp_pat
 def test_an_injected_bug_is_caught_as_a_lost_write(tmp_path: Path, plant: str, level: str) -> None:
     writes = (Operation("write", level, NAMES[:3], rate=20, store=level, keys=100),)
     actions = Action("isolate", 0.5, 1, ("leader",)), Action("kill", 2, 0.2, ("all",))
-    result = run(experiment(tmp_path, 3, 3, *actions, operations=writes), plant=plant)
+    result = run(experiment(tmp_path, 3, 3, *actions, operations=writes), plant=virtual_path(plant))
     assert result.verdict == "broken", result.text()
     assert "lost-write" in result.verdicts[0].kinds, result.text()
     assert result.expectations[0]["verdict"] == "broken"

@@ -14,13 +14,13 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.patches import changed
+from quorate.chaos.live.runner.options import RunOptions
+from quorate.chaos.patches import changed, changes_of
 from quorate.chaos.selftest.catalogue import SUBJECTS
 from quorate.chaos.selftest.mutants import catalogue
 from quorate.chaos.selftest.mutants.catalogue import (
     LIVE_MUTANTS,
     PROGRAM_MUTANTS,
-    apply,
     live_mutant,
     virtual_mutants,
 )
@@ -90,8 +90,9 @@ def test_the_catalogue_is_complete() -> None:
 def test_a_live_worker_keeps_its_bug_and_does_not_import_the_simulator() -> None:
     program = """
 import gc, sys
+from quorate.chaos.patches import inject
 from quorate.chaos.selftest.mutants import catalogue, machine, probes
-catalogue.apply("cas-does-not-compare")
+inject(catalogue.live_path("cas-does-not-compare"))
 gc.collect()
 assert sys.modules["quorate.core.machine.machine"].KvSpace is machine.UnconditionalSwap
 assert "quorate.chaos.virtual" not in sys.modules
@@ -102,4 +103,15 @@ assert "quorate.chaos.virtual" not in sys.modules
 def test_an_unknown_mutant_is_named() -> None:
     with pytest.raises(UsageError, match="choose one of acknowledges-before-fsync"):
         live_mutant("nothing-of-the-kind")
-    assert catalogue.plant is apply
+
+
+def test_a_bug_is_found_by_its_path_and_shown_by_its_name() -> None:
+    options = RunOptions(plant=catalogue.live_path("cas-does-not-compare"))
+    assert changes_of(options.plant) == live_mutant("cas-does-not-compare")[0].changes
+    assert options.command().endswith(" --plant cas-does-not-compare")
+
+
+@pytest.mark.parametrize("bug", ["cas-does-not-compare", "no_such_module:bug", "json:bug"])
+def test_a_path_that_names_no_bug_is_refused(bug: str) -> None:
+    with pytest.raises(UsageError, match=bug):
+        changes_of(bug)

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from quorate.chaos.live.cluster.client import Client
 from quorate.chaos.selftest.controls.live.register import ControlRegister
 from quorate.chaos.selftest.mutants.find import first_seen, is_known
 from quorate.chaos.selftest.mutants.mutant import LiveTest
 from quorate.chaos.selftest.mutants.probes import CountingWorkload, HoldingWorkload
+from quorate.chaos.workloads.client import Client
 from quorate.consistency.check.history import Event, pair
 from quorate.consistency.check.jsonl import dump
 from quorate.consistency.check.verdict import Anomaly

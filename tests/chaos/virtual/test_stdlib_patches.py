@@ -112,7 +112,7 @@ def test_pauses_and_clocks_can_be_chosen():
 
 STORY = """
 import asyncio, random, time, uuid
-from quorate.chaos.virtual.cluster_fixture import VirtualRun
+from quorate.chaos.application.cluster_fixture import VirtualRun
 
 seen = []
 

@@ -6,8 +6,8 @@ from contextlib import suppress
 import pytest
 
 import quorate
+from quorate.chaos.application.cluster_fixture import VirtualRun
 from quorate.chaos.patches import changed
-from quorate.chaos.virtual.cluster_fixture import VirtualRun
 from quorate.core.coordination.leases import Lease
 from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.testing.pytest_plugin import FAST

@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 
 from quorate.chaos.cli.main import main
-from quorate.chaos.live.cluster.client import here
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.run import Run
 from quorate.chaos.virtual.workload import WorkloadSubject, subject_for
 from quorate.chaos.workloads.catalogue import WORKLOADS
+from quorate.chaos.workloads.client import here
 from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.core.errors import Unavailable

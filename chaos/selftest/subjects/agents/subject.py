@@ -17,6 +17,7 @@ from quorate.chaos.selftest.subjects.agents.invariants import AgentInvariants
 from quorate.chaos.selftest.subjects.agents.mix import draw
 from quorate.chaos.selftest.subjects.agents.observers import Applied, Observer
 from quorate.chaos.selftest.subjects.agents.recovery_checks import RecoveryChecks
+from quorate.chaos.selftest.subjects.order.subject import ORDER
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.subject import Subject
@@ -43,6 +44,10 @@ class AgentsSubject(Subject):
         self._recovery: RecoveryChecks | None = None
         self._applied = 0
         """The highest log index that any host has applied."""
+
+    @classmethod
+    def draw_options(cls, seed: int, name: str, **choices: Any) -> Options:
+        return replace(super().draw_options(seed, name, **choices), subjects=(name, ORDER))
 
     def settings(self) -> dict[str, Any]:
         return {

@@ -7,10 +7,15 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from functools import partial
+from typing import Any
 
 import quorate
 from quorate.chaos.selftest.subjects.attempts import checker
-from quorate.chaos.selftest.subjects.attempts.configuration import ATTEMPTS, Configuration
+from quorate.chaos.selftest.subjects.attempts.configuration import (
+    ATTEMPTS,
+    Configuration,
+    draw_options,
+)
 from quorate.chaos.selftest.subjects.attempts.faults import Faults
 from quorate.chaos.selftest.subjects.attempts.history import (
     POISONS,
@@ -62,6 +67,10 @@ class AttemptsSubject(Subject):
         self._leaderless: list[float] = []
         self._clock_was_wrong = self._majority_was_down = False
         self._checks = 0
+
+    @classmethod
+    def draw_options(cls, seed: int, name: str, **choices: Any) -> Options:
+        return draw_options(seed, **choices)
 
     def begin(self) -> None:
         rng, configuration = self._rng, self._configuration

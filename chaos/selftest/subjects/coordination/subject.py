@@ -10,11 +10,11 @@ from contextlib import suppress
 from itertools import count
 from typing import Any
 
-from quorate.chaos.selftest.subjects.coordination.checker import Take, Wait, early, fullest, total
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
+from quorate.chaos.workloads.coordination_checker import Take, Wait, early, fullest, total
 from quorate.core.coordination.locks import Lock
 from quorate.core.errors import Held, LeaseExpired, LockLost, Unavailable
 from quorate.hosts.node.host import Host

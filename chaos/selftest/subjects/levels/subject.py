@@ -2,7 +2,6 @@
 
 from typing import Any, Final
 
-from quorate.chaos.live.cluster.client import Client, here
 from quorate.chaos.selftest.subjects.feature_subjects import AGENT_TIMERS
 from quorate.chaos.selftest.subjects.levels.checker import check_levels
 from quorate.chaos.virtual.faults import USUAL
@@ -12,6 +11,7 @@ from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.workload import WorkloadSubject
 from quorate.chaos.virtual.world import World
 from quorate.chaos.workloads.agent_ledger import move
+from quorate.chaos.workloads.client import Client, here
 from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict
@@ -157,6 +157,11 @@ class LevelsSubject(WorkloadSubject):
 
     def __init__(self, world: World, options: Options) -> None:
         super().__init__(world, options, LevelsWorkload())
+
+    @classmethod
+    def draw_options(cls, seed: int, name: str, **choices: Any) -> Options:
+        choices["hosts"] = choices["hosts"] or (3, 5, 1, 3, 5)[seed % 5]
+        return super().draw_options(seed, name, **choices)
 
     def on_disk(self, machine: Machine, what: OnDisk) -> None:
         self.workload.wiped_at[machine.id] = round(self.world.now * 1e9)

@@ -3,6 +3,7 @@
 import math
 import random
 from functools import partial
+from typing import Any
 
 import quorate
 from quorate.chaos.patches import Change
@@ -14,6 +15,7 @@ from quorate.chaos.selftest.subjects.liveness.configuration import (
     LIVENESS,
     WARM_UP_S,
     Conditions,
+    draw_options,
 )
 from quorate.chaos.selftest.subjects.liveness.faults import ALL_DISKS_SLOW, FAULTS
 from quorate.chaos.virtual.invariants import InvariantChecker
@@ -46,6 +48,10 @@ class LivenessSubject(Subject):
         self._is_calm = False
         self._recovering: list[str] = []
         self._apply_conditions()
+
+    @classmethod
+    def draw_options(cls, seed: int, name: str, **choices: Any) -> Options:
+        return draw_options(seed, **choices)
 
     def _apply_conditions(self) -> None:
         for machine in self.world.machines.values():

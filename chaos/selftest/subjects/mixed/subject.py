@@ -3,11 +3,17 @@ counters of rare situations.
 """
 
 import random
+from typing import Any
 
 from quorate.chaos.patches import Change
 from quorate.chaos.selftest.subjects.group.subject import GroupSubject, draw_raft, small_raft
-from quorate.chaos.selftest.subjects.mixed.configuration import MIXED
+from quorate.chaos.selftest.subjects.mixed.configuration import (
+    MIXED,
+    draw_configuration,
+    draw_options,
+)
 from quorate.chaos.selftest.subjects.mixed.coverage_counters import probes
+from quorate.chaos.selftest.subjects.stores.partitions import PARTITIONS, extended
 from quorate.chaos.selftest.subjects.stores.settings import load_of, small
 from quorate.chaos.selftest.subjects.stores.subject import StoresSubject
 from quorate.chaos.virtual.invariants import InvariantChecker
@@ -29,6 +35,14 @@ class MixedSubject(Subject):
     def __init__(self, world: World, options: Options) -> None:
         super().__init__(world, options)
         self._guard = InvariantChecker(world)
+
+    @classmethod
+    def draw_options(cls, seed: int, name: str, **choices: Any) -> Options:
+        configuration = draw_configuration(
+            seed, choices.pop("hosts"), choices.pop("features", None)
+        )
+        options = draw_options(seed, configuration, **choices)
+        return extended(options) if PARTITIONS in options.subjects else options
 
     def settings(self) -> dict[str, float]:
         settings = {"store_dead_after_s": load_of(self.options).dead_after_s}

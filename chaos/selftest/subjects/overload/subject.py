@@ -4,11 +4,12 @@ import asyncio
 import math
 import random
 from collections.abc import Awaitable, Callable
+from typing import Any
 
 import quorate
 from quorate.chaos.selftest.subjects.liveness.client import Client
 from quorate.chaos.selftest.subjects.overload.checker import Call, Checker
-from quorate.chaos.selftest.subjects.overload.configuration import OVERLOAD, Scenario
+from quorate.chaos.selftest.subjects.overload.configuration import OVERLOAD, Scenario, draw_options
 from quorate.chaos.selftest.subjects.overload.workload import NAME, RELAY, Workload
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.options import Options
@@ -44,6 +45,11 @@ class OverloadSubject(Subject):
         self._leader: Machine | None = None
         self._phase = "warm-up"
         self._set_bottleneck("none")
+
+    @classmethod
+    def draw_options(cls, seed: int, name: str, **choices: Any) -> Options:
+        del choices["seconds"]  # the seed draws the length of the burst
+        return draw_options(seed, **choices)
 
     def _set_bottleneck(self, bottleneck: str) -> None:
         bytes_per_s = self._scenario.bytes_per_s

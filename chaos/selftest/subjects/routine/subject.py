@@ -5,6 +5,7 @@ import random
 import re
 from collections import deque
 from functools import partial
+from typing import Any
 
 import quorate
 from quorate.chaos.patches import Change
@@ -95,6 +96,10 @@ class RoutineSubject(Subject):
         self._has_dormant = options.more.get(
             "dormant", dormant_agents.has_dormant_agents(options.seed)
         )
+
+    @classmethod
+    def draw_options(cls, seed: int, name: str, **choices: Any) -> Options:
+        return draw_options(seed, hosts=choices["hosts"])
 
     def changes(self) -> tuple[Change, ...]:
         return dormant_agents.LOW_LIMITS if self._has_dormant else ()

@@ -36,9 +36,9 @@ class Ledger:
         self.turns: Counter[str] = Counter()
         """The number of counted turns of each agent, which its state must match."""
 
-    def begin(self, name: str, *, is_checked: bool = True) -> None:
-        """Record that work starts. If `is_checked`, it must not have started before."""
-        if is_checked and name in self.started:
+    def begin(self, name: str) -> None:
+        """Record that work starts, which it must not have done before."""
+        if name in self.started:
             self._world.find(f"{name} started twice")
         self.started.add(name)
 

@@ -66,6 +66,10 @@ class PartitionsSubject(Subject):
         """By key and read level: the last acknowledged value, and those with unknown outcomes."""
         self._answered = 0
 
+    @classmethod
+    def draw_options(cls, seed: int, name: str, **choices: Any) -> Options:
+        return extended(super().draw_options(seed, name, **choices))
+
     def settings(self) -> dict[str, Any]:
         return {"store_dead_after_s": load_of(self.options).dead_after_s}
 

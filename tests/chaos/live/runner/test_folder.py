@@ -6,7 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from quorate.chaos.live.runner.edn import edn, edn_lines
-from quorate.chaos.live.runner.folder import RunFolder, running_lab
+from quorate.chaos.live.runner.folder import RunFolder
+from quorate.chaos.process.lab_state import running_lab
 from quorate.consistency.check.history import Event
 
 

@@ -7,8 +7,8 @@ from contextlib import nullcontext
 import pytest
 
 import quorate
+from quorate.chaos.application.cluster_fixture import VirtualRun
 from quorate.chaos.pytest_plugin import ChaosCluster
-from quorate.chaos.virtual.cluster_fixture import VirtualRun
 
 virtual = pytest.mark.quorate(hosts=3, virtual=True)
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import quorate
+from quorate.chaos.application.cluster_fixture import VirtualRun
 from quorate.chaos.virtual.cluster import kinds_of
-from quorate.chaos.virtual.cluster_fixture import VirtualRun
 from quorate.hosts.node import shutdown
 from quorate.hosts.testing import rolling_restart
 from quorate.hosts.testing.pytest_plugin import FAST

@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.application import replay
-from quorate.chaos.virtual.cluster_fixture import VirtualRun
+from quorate.chaos.application.cluster_fixture import VirtualRun
 from quorate.core.errors import ConfigError
 from tests.chaos.virtual.application.running import run_pytest
 

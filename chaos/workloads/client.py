@@ -12,7 +12,7 @@ from random import Random
 from types import TracebackType
 from typing import Any, Self
 
-from quorate.chaos.live.cluster.fenced_resource import Resource
+from quorate.chaos.workloads.fenced_resource import Resource
 from quorate.consistency.check.history import Event, Key, Recorder
 from quorate.core.errors import QuorateError
 from quorate.hosts.node.host import Host
