@@ -1,11 +1,11 @@
 """Chaos tests and the simulator: inject faults into a cluster and check the recorded history."""
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from quorate.chaos.process.records import append
-
-if TYPE_CHECKING:
-    from quorate.chaos.live.runner.options import RunResult
+lazy from quorate.chaos.live.runner.options import RunOptions, RunResult
+lazy from quorate.chaos.live.runner.progress import quiet
+lazy from quorate.chaos.live.runner.runner import run as run_one
 
 
 def record(name: str, /, **fields: Any) -> None:
@@ -54,9 +54,5 @@ async def run(**options: Any) -> RunResult:
             assert result.verdict == "held", result.text()
         ```
     """
-    from quorate.chaos.live.runner.options import RunOptions
-    from quorate.chaos.live.runner.progress import quiet
-    from quorate.chaos.live.runner.runner import run as run_one
-
     echo = options.pop("say", quiet)
     return await run_one(RunOptions(**options), echo)

@@ -2,7 +2,8 @@
 
 The code under test is a `Workload`, which runs inside the hosts. The test starts the load, injects
 faults and checks the history. When the test ends, all processes stop and a report is written.
-Pytest loads this plugin as `quorate-chaos`.
+Pytest loads this plugin as `quorate-chaos`. It reads every name of a plugin, which would resolve a
+`lazy import`, so the slow imports are inside functions.
 
 The keywords of `@pytest.mark.chaos` are the fields of `RunOptions`. In a marked test, `cluster`,
 `nemesis` and `history` are short for `chaos_cluster`, `chaos_nemesis` and `chaos_history`.

@@ -1,6 +1,7 @@
 """The pytest hooks of tests in virtual time: invalid tests, failure reports, shrinking and replay.
 
 Pytest loads this module in every project, so it imports the simulator only when a test uses it.
+A `lazy import` would not help, because pytest reads every name of a plugin.
 """
 
 import dataclasses

@@ -22,6 +22,14 @@ from quorate.chaos.live.runner.suite import MIXES, Suite, cells
 from quorate.chaos.workloads.catalogue import WORKLOADS, workload_of
 from quorate.core.errors import QuorateError, UsageError
 from quorate.hosts.settings.loop import run as run_loop
+lazy from quorate.chaos.cli.experiment import example, run_file
+lazy from quorate.chaos.cli.programs import programs
+lazy from quorate.chaos.cli.virtual import virtual
+lazy from quorate.chaos.live.faults.catalogue import FAULTS
+lazy from quorate.chaos.live.toxiproxy.find import find_server
+lazy from quorate.chaos.live.toxiproxy.install import install_server
+lazy from quorate.chaos.report.png import write_png
+lazy from quorate.chaos.report.serve import serve
 
 INTERRUPTED = 130
 
@@ -34,20 +42,12 @@ def main(argv: Sequence[str] | None = None) -> int:
         reconfigure(errors="replace")  # not every encoding has the "µ" of "µs"
     try:
         if args.command == "run" and (args.file is not None or args.virtual):
-            from quorate.chaos.cli.experiment import run_file
-
             return run_file(args, echo)
         if args.command == "example":
-            from quorate.chaos.cli.experiment import example
-
             return example(args.name)
         if args.command == "virtual":
-            from quorate.chaos.cli.virtual import virtual
-
             return virtual(args)
         if args.command == "programs":
-            from quorate.chaos.cli.programs import programs
-
             return programs(args)
         return run_loop(_command(args, list(sys.argv[1:] if argv is None else argv)))
     except QuorateError as error:
@@ -88,26 +88,17 @@ async def _command(args: argparse.Namespace, argv: list[str]) -> int:
     if args.command == "heal":
         return await manual.heal(args.folder, echo)
     if args.command == "serve":
-        from quorate.chaos.report.serve import serve
-
         await serve(Path(args.folder), args.port, on_ready=echo)
         return 0
     if args.command == "png":
-        from quorate.chaos.report.png import write_png
-
         print(write_png((Path(args.folder) / args.run).resolve()))
         return 0
-    from quorate.chaos.live.toxiproxy.find import find_server
-    from quorate.chaos.live.toxiproxy.install import install_server
-
     found = find_server()
     print(await install_server(echo=echo) if found is None else found)
     return 0
 
 
 async def _suite(args: argparse.Namespace, argv: list[str]) -> int:
-    from quorate.chaos.live.faults.catalogue import FAULTS
-
     workloads = args.workloads.split(",") if args.workloads else list(WORKLOADS)
     named = args.nemeses
     nemeses = named.split(None if " " in named else ",") if named else [*FAULTS, *MIXES]
@@ -131,8 +122,6 @@ async def _suite(args: argparse.Namespace, argv: list[str]) -> int:
 
 
 def _list() -> int:
-    from quorate.chaos.live.faults.catalogue import FAULTS
-
     print("workloads:")
     for name in WORKLOADS:
         print(f"  {name:<14} {workload_of(name).promise}")

@@ -21,6 +21,8 @@ from typing import Any, cast
 
 from quorate.chaos.demo import failover
 from quorate.chaos.demo.view import View
+lazy from quorate.chaos.demo import agents, levels
+lazy from quorate.chaos.demo.terminal_view import LiveView
 
 TERMINATED = 128 + signal.SIGTERM
 
@@ -39,8 +41,6 @@ async def run(args: argparse.Namespace) -> int:
     view = _choose_view(args)
     try:
         figures = await failover.play(folder, view, args.seconds)
-        from quorate.chaos.demo import agents, levels  # slow imports would delay the first line
-
         figures["levels"] = await levels.play(folder, view)
         figures["agents"] = await agents.play(folder, view)
     except asyncio.CancelledError:
@@ -61,7 +61,5 @@ def _choose_view(args: argparse.Namespace) -> View:
     """Choose the output: none for `--json`, live on a terminal with rich, otherwise plain lines."""
     if not (args.json or args.plain) and sys.stdout.isatty():
         with suppress(ImportError):
-            from quorate.chaos.demo.terminal_view import LiveView
-
             return LiveView()
     return View(silent=args.json)

@@ -15,9 +15,10 @@ import uuid
 from collections.abc import Callable, Generator
 from contextlib import ExitStack, contextmanager
 from functools import cache
-from importlib import import_module
 from importlib.util import find_spec
 from typing import Any
+
+lazy import time_machine
 
 from quorate.chaos.patches import changed
 from quorate.chaos.virtual.time import Incarnation
@@ -82,7 +83,7 @@ class StdlibPatches:
         }
         with ExitStack() as stack:
             if has_time_machine():
-                travel = import_module("time_machine").travel(0, tick=False)
+                travel = time_machine.travel(0, tick=False)
                 stack.enter_context(travel).time_ns = here("time_ns", readers["time_ns"])
             for name, read in readers.items():
                 stack.enter_context(_redirected(_BUILT_IN[name], here(name, read)))

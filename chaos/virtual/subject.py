@@ -1,17 +1,15 @@
 """The base class of subjects. A subject is a workload for the simulator, with its checkers."""
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.faults import USUAL, possible
-
-if TYPE_CHECKING:
-    from quorate.chaos.patches import Change
-    from quorate.chaos.virtual.machine import Machine
-    from quorate.chaos.virtual.nemesis import FaultSpec, Kind, OnDisk
-    from quorate.chaos.virtual.options import Options
-    from quorate.chaos.virtual.world import World
+lazy from quorate.chaos.patches import Change
+lazy from quorate.chaos.virtual.machine import Machine
+lazy from quorate.chaos.virtual.nemesis import FaultSpec, Kind, OnDisk
+lazy from quorate.chaos.virtual.options import Options
+lazy from quorate.chaos.virtual.world import World
 
 
 class Subject:

@@ -1,14 +1,12 @@
 """The base class of workloads, which define the client operations and checkers of a chaos test."""
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 from quorate.consistency.check.history import History, Operation
 from quorate.consistency.check.verdict import Verdict
-
-if TYPE_CHECKING:
-    from quorate.chaos.workloads.client import Client
-    from quorate.hosts.api.agent import Agent
+lazy from quorate.chaos.workloads.client import Client
+lazy from quorate.hosts.api.agent import Agent
 
 CALL_S = 3.0
 """The timeout of a workload's calls, in seconds."""
