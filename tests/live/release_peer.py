@@ -193,9 +193,10 @@ async def connect(address):
         print(type(error).__name__, error)
 
 
-async def host(folder, address):
+async def host(folder, address, limit=None):
     """Print "ready", and serve until the standard input is closed."""
-    async with quorate.Host("a", data=folder, admin=address) as own:
+    settings = {"command_version_max": int(limit)} if limit else {}
+    async with quorate.Host("a", data=folder, admin=address, **settings) as own:
         await own.ready(60)
         await own.agents.start(Mirror, "mirror", timeout=60)
         print("ready", flush=True)

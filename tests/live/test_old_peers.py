@@ -9,22 +9,24 @@ import pytest
 
 import quorate
 from quorate.chaos.process.environment import child_environment
+from quorate.core.version import COMMAND_VERSION_MIN, PREVIOUS_RELEASE
 from quorate.core.wire.port_allocator import free_addresses
+from quorate.hosts.client.frames import PROTOCOL
 from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario
 from tests.live import release_peer
 from tests.live.releases import PREVIOUS, run_python, source_tree
 
 pytestmark = pytest.mark.processes
 
-REFUSED = {"c28c9a2": "0.1.0", "faa06acc": "0.1.0", "f6475690": "0.2.0", "650d17a1": "0.3.0"}
+REFUSED = ("c28c9a2", "faa06acc", "f6475690", "650d17a1", "16949e80")
 
 
 @asynccontextmanager
-async def host_of(commit, folder):
+async def host_of(commit, folder, *limit):
     """Run a host of a release, and yield its admin address."""
     tree = source_tree(commit)
     (address,) = free_addresses(1)
-    command = [sys.executable, release_peer.__file__, "host", folder, address]
+    command = [sys.executable, release_peer.__file__, "host", folder, address, *limit]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     process = await asyncio.create_subprocess_exec(
         *command, cwd=tree, env=child_environment(tree), **pipes
@@ -57,12 +59,16 @@ async def test_a_client_of_the_previous_release_works_with_a_host():
         assert (await host.kv.get("zoned")).hour == 13
 
 
+@pytest.mark.parametrize("version", [COMMAND_VERSION_MIN, COMMAND_VERSION_MIN - 1])
 @scenario
-async def test_a_client_works_with_a_host_of_the_previous_release(tmp_path):
-    async with host_of(PREVIOUS, tmp_path / "a") as address:
+async def test_a_client_works_with_a_host_of_the_previous_release(tmp_path, version):
+    async with host_of(PREVIOUS, tmp_path / "a", str(version)) as address:
         await release_peer.use_everything(address)
         async with quorate.connect(address, **PATIENT) as client:
             await release_peer.use_safe_defaults(client)
+            result = await client.kv.txn(quorate.If(), quorate.Then(quorate.get_prefix("row/")))
+            (rows,) = result.results
+            assert (rows.after is None) == (len(rows) == 1100), "a cut range must say so"
 
 
 @pytest.mark.parametrize("commit", REFUSED)
@@ -71,9 +77,9 @@ async def test_an_earlier_client_is_told_at_once_to_upgrade(commit, caplog):
     async with hosts() as cluster:
         output = await run_client(commit, "connect", ports(cluster))
     assert output.startswith("ConfigError")
-    for text in (output, caplog.text):
-        assert f"a client of quorate {REFUSED[commit]} is too old for host 'a'" in text
-        assert "upgrade the client to 0.4.0 or later" in text
+    assert "use the release that the hosts have" in output
+    assert "is too old for host 'a'" in caplog.text
+    assert f"upgrade the client to {PREVIOUS_RELEASE} or later" in caplog.text
 
 
 @pytest.mark.parametrize("commit", REFUSED)
@@ -82,8 +88,8 @@ async def test_a_client_refuses_an_earlier_host_and_uses_a_newer_one(commit, tmp
     async with host_of(commit, tmp_path / "a") as old, hosts() as cluster:
         with pytest.raises(quorate.ConfigError) as raised:
             await quorate.connect(old, **PATIENT | {"timeout": 600}).start()
-        assert f"{old}: it runs quorate {REFUSED[commit]}, which is too old" in str(raised.value)
-        assert "upgrade the hosts to 0.4.0 or later" in str(raised.value)
+        assert f"{old}: it does not speak {PROTOCOL}" in str(raised.value)
+        assert f"upgrade the hosts to {PREVIOUS_RELEASE} or later" in str(raised.value)
 
         async with quorate.connect(f"{old},{ports(cluster)}", **PATIENT) as client:
             await client.kv.put("k", 1)

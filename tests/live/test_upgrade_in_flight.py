@@ -256,6 +256,6 @@ def test_a_rolling_upgrade_and_its_rollback_lose_no_work(tmp_path, hosts):
     run_upgrade(tmp_path, PREVIOUS, hosts)
 
 
-@pytest.mark.parametrize("commit", ["c28c9a2", "faa06acc", "f6475690", "650d17a1"])
+@pytest.mark.parametrize("commit", ["c28c9a2", "faa06acc", "f6475690", "650d17a1", "16949e80"])
 def test_a_stop_and_start_upgrade_loses_no_work(tmp_path, commit):
     run_upgrade(tmp_path, commit, "abc")

@@ -86,7 +86,7 @@ def test_a_host_that_finds_no_leader_is_refused_after_the_election(cluster):
     cluster.start("a", ROOT)
     assert is_refused(cluster, "a"), cluster.log("a")
     cluster.stop("c")
-    cluster.start("ac", source_tree("650d17a1"))  # the rollback that the postponement was for
+    cluster.start("ac", source_tree("16949e80"))  # the rollback that the postponement was for
     assert version_seen_by(cluster, "a") == COMMAND_VERSION_MIN - 1
 
 

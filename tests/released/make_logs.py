@@ -144,19 +144,19 @@ def expired_keys(version):
 
 
 SCENARIOS = {
-    comparisons: (3, 4, 7, 9, 10, 11),
-    named_zones: (11,),
-    tombstones: (3, 4, 7, 9, 10, 11),
-    finished_jobs: (7, 9, 10, 11),
-    failed_jobs: (7, 9, 10, 11),
-    priorities_of_a_key: (7, 9, 10, 11),
-    idle_workers: (7, 9, 10, 11),
-    withdrawn_offers: (11,),
+    comparisons: (3, 4, 7, 9, 10, 11, 12),
+    named_zones: (11, 12),
+    tombstones: (3, 4, 7, 9, 10, 11, 12),
+    finished_jobs: (7, 9, 10, 11, 12),
+    failed_jobs: (7, 9, 10, 11, 12),
+    priorities_of_a_key: (7, 9, 10, 11, 12),
+    idle_workers: (7, 9, 10, 11, 12),
+    withdrawn_offers: (11, 12),
     crowded_requests: (7, 9),
-    revoked_locks: (11,),
-    handled_messages: (11,),
-    stop_with_messages: (11,),
-    expired_keys: (11,),
+    revoked_locks: (11, 12),
+    handled_messages: (11, 12),
+    stop_with_messages: (11, 12),
+    expired_keys: (11, 12),
 }
 """The command versions for which each scenario is stored."""
 

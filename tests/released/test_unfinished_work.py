@@ -1,6 +1,6 @@
-"""Unfinished work stored by release c28c9a2 continues, from its folders, its backup or a survivor.
+"""Unfinished work stored by a release continues, from its folders, its backup or a survivor.
 
-The archive holds the three folders of a crashed cluster, and a backup made just before the crash.
+Each archive holds the three folders of a crashed cluster, and a backup made just before the crash.
 """
 
 import asyncio
@@ -16,7 +16,9 @@ from quorate.core.wire.port_allocator import free_addresses
 from tests.released.support import unpack
 from tests.scenarios import run_real
 
-ARCHIVE = Path(__file__).with_name("work-c28c9a2.tar.xz")
+each_archive = pytest.mark.parametrize(
+    "archive", sorted(Path(__file__).parent.glob("work-*.tar.xz")), ids=lambda path: path.name
+)
 
 
 class Writer(quorate.Agent):
@@ -98,9 +100,10 @@ async def check_agents(host):
     await host.limit("api").take(100)
 
 
+@each_archive
 @pytest.mark.parametrize("source", ["folders", "backup"])
-def test_unfinished_work_continues(source, tmp_path):
-    unpack(ARCHIVE, tmp_path)
+def test_unfinished_work_continues(archive, source, tmp_path):
+    unpack(archive, tmp_path)
     data = tmp_path / "data"
     if source == "backup":
         for name in "abc":
@@ -127,9 +130,10 @@ def test_unfinished_work_continues(source, tmp_path):
     run_real(scenario())
 
 
+@each_archive
 @pytest.mark.runner(run=run_real)
-async def test_unfinished_work_continues_on_a_recovered_host(tmp_path):
-    unpack(ARCHIVE, tmp_path)
+async def test_unfinished_work_continues_on_a_recovered_host(archive, tmp_path):
+    unpack(archive, tmp_path)
     quorate.recover(tmp_path / "data", keep_host="a")
     settings = {"listen": "127.0.0.1:0", "command_version_max": 4, "timeout_s": 60}
     async with quorate.Host("a", data=tmp_path / "data" / "a", **settings) as host:

@@ -58,7 +58,9 @@ async def serve(request: Request, call: Call, _: Empty) -> web.StreamResponse:
     )
     if ws.can_prepare(request).protocol is None:
         release = request.headers.get(frames.CLIENT_HEADER, "").partition(" ")[0]
-        if release and not frames.is_supported(release):  # its user sees only the status
+        if ws.can_prepare(request).ok and not frames.is_supported(
+            release
+        ):  # its user sees only the status
             request.app[TRACE].refused(request, str(_too_old(release, call.host.id)))
         raise UsageError(
             "this endpoint is for quorate.connect(): it needs a WebSocket with the "
