@@ -9,18 +9,7 @@ from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, Va
 from collections.abc import Sequence as Sequence_
 from pathlib import Path
 from types import TracebackType
-from typing import (
-    Any,
-    Generic,
-    Literal,
-    Never,
-    Protocol,
-    Self,
-    TypedDict,
-    TypeForm,
-    Unpack,
-    overload,
-)
+from typing import Any, Literal, Never, Protocol, Self, TypedDict, TypeForm, Unpack, overload
 
 from quorate.consistency.cache.cache_commands import Applied
 from quorate.consistency.cache.options import CacheOptions
@@ -57,7 +46,6 @@ from quorate.core.group.wait_queue import Kind
 from quorate.core.group.watch import Event
 from quorate.core.machine.commands import Policy
 from quorate.core.raft.members import Member
-from quorate.core.values.typed import D, V, W
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.model.hooks import AgentHooks, Delivery
 from quorate.hosts.agents.model.topic_messages import Message
@@ -155,7 +143,7 @@ class Client:
         rest: float | None = None,
         on: Failures = ...,
     ) -> Breaker: ...
-    def store(
+    def store[V = Any](
         self,
         name: str,
         *,
@@ -171,7 +159,7 @@ class Client:
         self, name: str, *, timeout: float | None = None, request_id: str | None = None
     ) -> bool: ...
     def resume(self, *, timeout: float | None = None) -> None: ...
-    def topic(
+    def topic[V = Any](
         self,
         name: str,
         *,
@@ -180,7 +168,7 @@ class Client:
         messages_max: int | None = None,
         bytes_max: int | None = None,
     ) -> Topic[V]: ...
-    def queue(
+    def queue[V = Any](
         self, name: str, *, type: TypeForm[V] = ..., **options: Unpack[QueueOptions]
     ) -> Queue[V]: ...
     def pipeline(
@@ -261,7 +249,7 @@ class Host(Client):
     def cache(self, name: str, **options: Unpack[CacheKeywords]) -> Cache: ...
     @property
     def partition(self) -> Partition: ...
-    def store(
+    def store[V = Any](
         self,
         name: str,
         *,
@@ -339,7 +327,7 @@ class KV:
         retry: Retry | int | None = None,
     ) -> Receipt: ...
     @overload
-    def update(
+    def update[V = Any, D = None](
         self,
         key: str,
         fn: Callable[[V | D], V],
@@ -391,11 +379,11 @@ class KV:
         retry: Retry | int | None = None,
     ) -> TxnResult: ...
     @overload
-    def get(
+    def get[V = Any](
         self, key: str, *, type: TypeForm[V], level: Level = ..., timeout: float | None = None
     ) -> V | None: ...
     @overload
-    def get(
+    def get[V = Any, D = None](
         self,
         key: str,
         *,
@@ -414,7 +402,7 @@ class KV:
         self, key: str, *, level: Level = "linearizable", timeout: float | None = None
     ) -> Record | None: ...
     def ttl(self, key: str, *, timeout: float | None = None) -> float | None: ...
-    def get_many(
+    def get_many[V = Any](
         self,
         keys: Iterable[str],
         *,
@@ -432,7 +420,7 @@ class KV:
         level: Level = "linearizable",
         timeout: float | None = None,
     ) -> Pages[Record]: ...
-    def watch(
+    def watch[V = Any](
         self,
         prefix: str = "",
         *,
@@ -440,7 +428,7 @@ class KV:
         after: int | None = None,
         from_revision: int | None = None,
     ) -> Watch[V]: ...
-    def follow(
+    def follow[V = Any](
         self, prefix: str = "", *, type: TypeForm[V] = ..., timeout: float | None = None
     ) -> Followed[V]: ...
 
@@ -511,7 +499,7 @@ class Registry:
     def count(
         self, prefix: str = "", *, level: Level = "local", timeout: float | None = None
     ) -> int: ...
-    def watch(
+    def watch[V = Any](
         self,
         prefix: str = "",
         *,
@@ -519,7 +507,7 @@ class Registry:
         after: int | None = None,
         from_revision: int | None = None,
     ) -> Watch[V]: ...
-    def follow(
+    def follow[V = Any](
         self, prefix: str = "", *, type: TypeForm[V] = ..., timeout: float | None = None
     ) -> Followed[V]: ...
 
@@ -613,7 +601,7 @@ class Agents:
     def get(self, cls: str, name: str, **start: Unpack[Start]) -> Any: ...
     @property
     def runs(self) -> Runs: ...
-    def queue(
+    def queue[V = Any](
         self, name: str, *, type: TypeForm[V] = ..., **options: Unpack[QueueOptions]
     ) -> Queue[V]: ...
     def pipeline(
@@ -659,7 +647,7 @@ class Agents:
     def reports(self) -> builtins.list[Any]: ...
     def monitor(self, name: str) -> Any: ...
     def ready(self, timeout: float | None = None) -> None: ...
-    def topic(
+    def topic[V = Any](
         self,
         name: str,
         *,
@@ -766,7 +754,7 @@ class Election:
     def holders(
         self, *, level: Level = "linearizable", timeout: float | None = None
     ) -> builtins.list[Holder]: ...
-    def watch(self, *, type: TypeForm[V] = ...) -> _Stream[Leader[V]]: ...
+    def watch[V = Any](self, *, type: TypeForm[V] = ...) -> _Stream[Leader[V]]: ...
     def observe(self) -> _Stream[Leader]: ...
 
 class Limit:
@@ -784,7 +772,7 @@ class Breaker:
     def __enter__(self) -> Self: ...
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None: ...
 
-class Store(Generic[V]):
+class Store[V = Any]:
     name: Any
     def put(self, key: str, value: V, **options: Unpack[UpdateOptions]) -> Receipt_: ...
     def update(
@@ -830,11 +818,13 @@ class Store(Generic[V]):
     @overload
     def get(self, key: str, *, default: V, **options: Unpack[ReadOptions]) -> V: ...
     @overload
-    def get(self, key: str, *, default: D, **options: Unpack[ReadOptions]) -> V | D: ...
+    def get[D = None](self, key: str, *, default: D, **options: Unpack[ReadOptions]) -> V | D: ...
     @overload
-    def get(self, key: str, *, type: TypeForm[W], **options: Unpack[ReadOptions]) -> W | None: ...
+    def get[W = Any](
+        self, key: str, *, type: TypeForm[W], **options: Unpack[ReadOptions]
+    ) -> W | None: ...
     @overload
-    def get(
+    def get[W = Any, D = None](
         self, key: str, *, type: TypeForm[W], default: D, **options: Unpack[ReadOptions]
     ) -> W | D: ...
     def get_entry(self, key: str, **options: Unpack[ReadOptions]) -> Entry[V]: ...
@@ -891,7 +881,7 @@ class Topic[T]:
     def purge(self, *, timeout: float | None = None) -> int: ...
     def delete(self, *, timeout: float | None = None) -> bool: ...
 
-class Queue(Generic[V]):
+class Queue[V = Any]:
     name: str
     def put(
         self,
@@ -1007,7 +997,7 @@ class Cache:
         stale: float | None = None,
         error_ttl: float | None = None,
     ) -> T: ...
-    def get(
+    def get[D = None](
         self,
         key: str,
         default: D = None,
@@ -1039,14 +1029,14 @@ class Pages[T]:
     def result(self, timeout: float | None = None) -> Page[T]: ...
     def __iter__(self) -> _Stream[T]: ...
 
-class Watch(Generic[V]):
+class Watch[V = Any]:
     @property
     def cursor(self) -> int: ...
     def __iter__(self) -> Self: ...
     def __next__(self) -> Event[V]: ...
     def next(self, timeout: float | None = None) -> Event[V]: ...
 
-class Followed(Mapping[str, V]):
+class Followed[V = Any](Mapping[str, V]):
     @property
     def cursor(self) -> int: ...
     @property
@@ -1155,16 +1145,18 @@ class Conflicts:
 
 class LocalLayer:
     def put(self, key: str, value: Any) -> None: ...
-    def get(self, key: str, default: D = None) -> Any | D: ...
+    def get[D = None](self, key: str, default: D = None) -> Any | D: ...
     def update(self, key: str, fn: Callable[[Any], Any], default: Any = None) -> Any: ...
     def delete(self, key: str) -> bool: ...
     def clear(self) -> None: ...
     def keys(self) -> builtins.list[str]: ...
     def statistics(self) -> dict[str, object]: ...
 
-class Layer(Generic[V]):
+class Layer[V = Any]:
     def put(self, key: str, value: V, **options: Unpack[UpdateOptions]) -> Any: ...
-    def get(self, key: str, default: D = None, **options: Unpack[ReadOptions]) -> V | D: ...
+    def get[D = None](
+        self, key: str, default: D = None, **options: Unpack[ReadOptions]
+    ) -> V | D: ...
     def update(
         self,
         key: str,
@@ -1209,7 +1201,7 @@ class EventLog:
     def version_of(
         events: builtins.list[Event_], before: Mapping[str, int] | None = None
     ) -> Version: ...
-    def watch(
+    def watch[V = Any](
         self,
         from_: Place = None,
         *,

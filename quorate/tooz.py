@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Generator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import quote, unquote, unquote_to_bytes
 
 import tenacity
@@ -26,7 +26,6 @@ from quorate.hosts.adapters.versions import check_framework
 
 check_framework("tooz", "9.2", "9.2")
 
-T = TypeVar("T")
 SECONDS: Final = {"timeout": 10.0, "ttl": 30.0, "silence": 3.0}
 AGAIN: Final = quorate.Retry(1000, delay=0.05, delay_max=0.5)
 IN_LINE_S: Final = 24 * 3600.0
@@ -123,7 +122,7 @@ class QuorateDriver(coordination.CoordinationDriverCachedRunWatchers):
                 self.stand_down_group_leader(group_id)
         self.cluster.stop()
 
-    def with_retries(self, attempt: Callable[[], T]) -> T:
+    def with_retries[T](self, attempt: Callable[[], T]) -> T:
         """Call an idempotent function, and retry it for up to `timeout` after its first failure."""
         with suppress(quorate.Unavailable):
             return attempt()
@@ -134,7 +133,7 @@ class QuorateDriver(coordination.CoordinationDriverCachedRunWatchers):
             reraise=True,
         )(attempt)
 
-    def _later(self, work: Callable[[], T]) -> CoordAsyncResult[T]:
+    def _later[T](self, work: Callable[[], T]) -> CoordAsyncResult[T]:
         return coordination.CoordinatorResult(self._executor.submit(work), _translated)
 
     def _change(self, group_id: bytes, only: If, then: Then, refusal: tooz.ToozError) -> None:

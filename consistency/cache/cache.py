@@ -40,7 +40,7 @@ from quorate.core.machine import commands
 from quorate.core.structures.dicts import totals
 from quorate.core.system.tasks import end_tasks, shield
 from quorate.core.values import codec
-from quorate.core.values.typed import D, results
+from quorate.core.values.typed import results
 from quorate.core.values.typed.defaults import own_copy
 
 type MaybeAwaitable[T] = Awaitable[MaybeAwaitable[T]] | T
@@ -187,7 +187,7 @@ class Cache(PublicApi):
                 f"cache {self.name!r}: no value of {key!r} within {total_s:g} s"
             ) from None
 
-    async def get(
+    async def get[D = None](
         self,
         key: str,
         default: D = None,

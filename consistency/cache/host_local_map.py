@@ -5,7 +5,6 @@ from typing import Any
 
 from quorate.core.coordination.read_modify_write import applied
 from quorate.core.errors import LimitExceeded, UsageError
-from quorate.core.values.typed import D
 from quorate.core.values.typed.defaults import own_copy
 
 ENTRIES_MAX = 1_000_000
@@ -39,7 +38,7 @@ class LocalLayer:
             raise LimitExceeded(f"the local layer holds {self._entries_max} keys already")
         self._values[key] = value
 
-    def get(self, key: str, default: D = None) -> Any | D:
+    def get[D = None](self, key: str, default: D = None) -> Any | D:
         """Look up a key.
 
         Args:

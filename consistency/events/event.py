@@ -10,14 +10,13 @@ receives. A version of a log maps each strand to the number of its last included
 """
 
 from collections.abc import Mapping
-from typing import Any, Final, Generic, NamedTuple, cast
+from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.replica.states import flat
 from quorate.core.errors import CompareFailed, LimitExceeded, UsageError
 from quorate.core.structures.type_guards import as_list, is_list
 from quorate.core.values import value_checks
 from quorate.core.values.codec import show_parts
-from quorate.core.values.typed import V
 
 FORMAT: Final = 1
 STRONG: Final = "strong"
@@ -33,7 +32,7 @@ class VersionConflict(CompareFailed):
     """The log is not at `expected_version`. Nothing was appended."""
 
 
-class Event(NamedTuple, Generic[V]):
+class Event[V = Any](NamedTuple):
     """An event in an `EventLog`.
 
     Attributes:

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, TypeForm
 
 from quorate.consistency.events import event as named
 from quorate.consistency.events.event import STRONG, Event, Keys, Version, VersionConflict
@@ -35,7 +35,7 @@ from quorate.core.structures.type_guards import is_int
 from quorate.core.system.clock import countdown
 from quorate.core.telemetry import tracing
 from quorate.core.values import codec
-from quorate.core.values.typed import UNTYPED, TypeForm, V, check_type
+from quorate.core.values.typed import UNTYPED, check_type
 
 _READ = "EventLog.read"
 READ_EVENTS_MAX = 10_000
@@ -87,7 +87,7 @@ class AppendReceipt(NamedTuple):
         return None if self.make_token is None else self.make_token()
 
 
-class _TypedEvents(AsyncGenerator[Event[V]]):
+class _TypedEvents[V = Any](AsyncGenerator[Event[V]]):
     """Converts the values of a watch. A plain generator would end at the first wrong one."""
 
     def __init__(self, events: AsyncGenerator[Event], kind: type[V]) -> None:
@@ -417,7 +417,7 @@ class EventLog:
             version[event.strand] = max(event.number, version.get(event.strand, 0))
         return version
 
-    def watch(
+    def watch[V = Any](
         self,
         from_: Place = None,
         *,

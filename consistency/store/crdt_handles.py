@@ -5,7 +5,7 @@ A handle has no state, so two handles for one key are interchangeable.
 
 from collections.abc import Awaitable, Iterable
 from copy import copy
-from typing import Any, Generic, Protocol, Unpack
+from typing import Any, Protocol, Unpack
 
 from quorate.consistency.crdt.values import EXACT, FIELD, alike, as_stored
 from quorate.consistency.store.keyspace import Among
@@ -13,7 +13,6 @@ from quorate.consistency.store.options import ReadOptions, UpdateOptions
 from quorate.consistency.store.receipts import Receipt
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import UsageError
-from quorate.core.values.typed import V
 
 
 class CrdtStore(Protocol):
@@ -30,7 +29,7 @@ class CrdtStore(Protocol):
     ) -> Any: ...
 
 
-class Handle(PublicApi, Generic[V]):
+class Handle[V = Any](PublicApi):
     """The base class of CRDT handles.
 
     Updates use the `crdt` level, or `session` with a session. `empty` is the value of a key that

@@ -4,13 +4,12 @@ A receipt describes the moment of acknowledgement. Its token is created on deman
 callers never use it.
 """
 
-from typing import Generic, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from quorate.consistency.guarantees.levels import UpdateLevel
 from quorate.consistency.guarantees.tokens import Past
 from quorate.core.errors import Unavailable
 from quorate.core.structures.tuples import maker
-from quorate.core.values.typed import V
 
 
 class Version(NamedTuple):
@@ -103,7 +102,7 @@ new_receipt = maker(Receipt)
 new_version = maker(Version)
 
 
-class Entry(NamedTuple, Generic[V]):
+class Entry[V = Any](NamedTuple):
     """A key's value and metadata, as returned by `Store.get_entry`."""
 
     key: str

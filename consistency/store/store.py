@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from inspect import iscoroutinefunction
-from typing import Any, Generic, Unpack, overload
+from typing import Any, TypeForm, Unpack, overload
 
 from quorate.consistency.cache.host_local_map import LocalLayer
 from quorate.consistency.events.log import EventLog
@@ -51,7 +51,6 @@ from quorate.core.group.fingerprints import current_attempt, read_listing
 from quorate.core.structures.type_guards import is_int
 from quorate.core.system.fence import fenced_by, write_in_flight
 from quorate.core.values import codec, typed
-from quorate.core.values.typed import D, TypeForm, V, W
 from quorate.core.values.value_checks import check_text
 
 log = logging.getLogger("quorate.stores")
@@ -87,7 +86,7 @@ async def _nothing(until: float) -> None:
     return None
 
 
-class Store(PublicApi, TypedKeys, Generic[V]):
+class Store[V = Any](PublicApi, TypedKeys):
     """A replicated map of plain values and CRDTs, with a consistency level for each call.
 
     Open a store with `host.store(name)`. Updates take the keywords of `UpdateOptions`, and reads
@@ -402,13 +401,15 @@ class Store(PublicApi, TypedKeys, Generic[V]):
     @overload
     async def get(self, key: str, *, default: V, **options: Unpack[ReadOptions]) -> V: ...
     @overload
-    async def get(self, key: str, *, default: D, **options: Unpack[ReadOptions]) -> V | D: ...
+    async def get[D = None](
+        self, key: str, *, default: D, **options: Unpack[ReadOptions]
+    ) -> V | D: ...
     @overload
-    async def get(
+    async def get[W = Any](
         self, key: str, *, type: TypeForm[W], **options: Unpack[ReadOptions]
     ) -> W | None: ...
     @overload
-    async def get(
+    async def get[W = Any, D = None](
         self, key: str, *, type: TypeForm[W], default: D, **options: Unpack[ReadOptions]
     ) -> W | D: ...
     async def get(

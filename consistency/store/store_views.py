@@ -1,11 +1,10 @@
 """Implements `store.shared` and `store.persistent`, views of a store with preset durability."""
 
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, Protocol, Unpack
+from typing import Any, Protocol, Unpack
 
 from quorate.consistency.guarantees.levels import default_level
 from quorate.consistency.store.options import ReadOptions, UpdateOptions
-from quorate.core.values.typed import D, V
 
 
 class Writable(Protocol):
@@ -19,7 +18,7 @@ class Writable(Protocol):
     async def delete(self, key: str, **options: Any) -> Any: ...
 
 
-class Layer(Generic[V]):
+class Layer[V = Any]:
     """A view of a store with different default options, such as `store.shared`.
 
     All layers address the same keys as the store. Options of a call override the layer's.
@@ -56,7 +55,9 @@ class Layer(Generic[V]):
         """
         return await self._store.put(key, value, **self._options(options))
 
-    async def get(self, key: str, default: D = None, **options: Unpack[ReadOptions]) -> V | D:
+    async def get[D = None](
+        self, key: str, default: D = None, **options: Unpack[ReadOptions]
+    ) -> V | D:
         """Read a value, like `Store.get`.
 
         Args:

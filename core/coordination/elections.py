@@ -5,7 +5,7 @@ intermediate ones. The group's event history has them all.
 """
 
 from collections.abc import AsyncIterator
-from typing import Any, Generic, NamedTuple, Unpack
+from typing import Any, NamedTuple, TypeForm, Unpack
 
 from quorate.core.coordination.claims import Claim, Claims
 from quorate.core.coordination.holders import Holder, holding
@@ -19,10 +19,10 @@ from quorate.core.machine import argument_checks, commands, results
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 from quorate.core.values import codec
-from quorate.core.values.typed import UNTYPED, TypeForm, V, check_type
+from quorate.core.values.typed import UNTYPED, check_type
 
 
-class Leader(NamedTuple, Generic[V]):
+class Leader[V = Any](NamedTuple):
     """The leader of an election. Without a leader, `term` is 0 and `value` is None.
 
     Attributes:
@@ -189,7 +189,7 @@ class Election:
         record = await self._group.read(level, timeout, Machine.election, self.name)
         return list(holding(record).values())
 
-    def watch(self, *, type: TypeForm[V] = UNTYPED) -> AsyncIterator[Leader[V]]:
+    def watch[V = Any](self, *, type: TypeForm[V] = UNTYPED) -> AsyncIterator[Leader[V]]:
         """Follow the election's leader.
 
         Args:

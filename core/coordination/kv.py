@@ -6,7 +6,7 @@ and decodes them for reads, and keeps no state.
 
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import Any, Literal, overload
+from typing import Any, Literal, TypeForm, overload
 
 from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.calls.background_calls import call_context, resend, resends_refusals
@@ -52,7 +52,7 @@ from quorate.core.system.clock import countdown
 from quorate.core.system.fence import write_in_flight
 from quorate.core.telemetry.usage_warnings import check_untyped_read
 from quorate.core.values import codec, typed
-from quorate.core.values.typed import UNTYPED, D, TypeForm, V
+from quorate.core.values.typed import UNTYPED
 from quorate.core.values.typed.defaults import own_copy
 from quorate.core.values.value_checks import check_text
 
@@ -368,7 +368,7 @@ class KV:
         return Receipt(term, index, answer[0])
 
     @overload
-    async def update(
+    async def update[V = Any, D = None](
         self,
         key: str,
         fn: Callable[[V | D], V],
@@ -586,11 +586,11 @@ class KV:
     # --- reads -----------------------------------------------------------------------------------
 
     @overload
-    async def get(
+    async def get[V = Any](
         self, key: str, *, type: TypeForm[V], level: Level = ..., timeout: float | None = None
     ) -> V | None: ...
     @overload
-    async def get(
+    async def get[V = Any, D = None](
         self,
         key: str,
         *,
@@ -696,7 +696,7 @@ class KV:
             row = await self._group.large.current_row(row, self._ns, timeout)
         return row
 
-    async def get_many(
+    async def get_many[V = Any](
         self,
         keys: Iterable[str],
         *,
@@ -791,7 +791,7 @@ class KV:
 
         return Pages(read, after, limit, "kv.range", is_snapshot=True)
 
-    def watch(
+    def watch[V = Any](
         self,
         prefix: str = "",
         *,
@@ -816,7 +816,7 @@ class KV:
         first = first_revision(after, from_revision)
         return set_value_type(self._group.watch("kv", prefix, self._ns, first), type)
 
-    async def follow(
+    async def follow[V = Any](
         self, prefix: str = "", *, type: TypeForm[V] = UNTYPED, timeout: float | None = None
     ) -> Followed[V]:
         """Load the keys with a prefix into a mapping that keeps itself up to date.

@@ -36,7 +36,6 @@ from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.records import Event
 from quorate.core.system.tasks import time_limit
 from quorate.core.values.codec import decode_value, recode, show_value
-from quorate.core.values.typed import V
 from quorate.core.values.typed.details import EncodedValue
 
 PAGE_KEYS: Final = 1000
@@ -201,7 +200,7 @@ def reader() -> object:
     return (loop and asyncio.current_task(loop)) or threading.current_thread()
 
 
-class Followed(Mapping[str, V]):
+class Followed[V = Any](Mapping[str, V]):
     """A read-only mapping of full keys or names to values that keeps itself up to date.
 
     Get one from `KV.follow` or `Registry.follow`, and read it from any thread without `await`. It
@@ -329,7 +328,7 @@ class Followed(Mapping[str, V]):
         self._stop()
 
 
-async def follow(
+async def follow[V = Any](
     transport: GroupTransport,
     prefix: str,
     read: ReadPage,

@@ -6,7 +6,7 @@ unregisters with its epoch cannot remove a later binding of the same name.
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeForm
 from weakref import WeakValueDictionary
 
 from quorate.core.calls.pagination import Page, Pages, check_limit
@@ -24,7 +24,7 @@ from quorate.core.machine.commands import Policy
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Registration
 from quorate.core.values import codec
-from quorate.core.values.typed import UNTYPED, TypeForm, V, check_type
+from quorate.core.values.typed import UNTYPED, check_type
 from quorate.core.values.value_checks import check_text
 
 NO_EPOCH = 1 << 62
@@ -453,7 +453,7 @@ class Registry:
         """
         return await self._group.read(level, timeout, Machine.names_count, prefix)
 
-    def watch(
+    def watch[V = Any](
         self,
         prefix: str = "",
         *,
@@ -479,7 +479,7 @@ class Registry:
             self._group.watch("name", prefix, None, first_revision(after, from_revision)), type
         )
 
-    async def follow(
+    async def follow[V = Any](
         self, prefix: str = "", *, type: TypeForm[V] = UNTYPED, timeout: float | None = None
     ) -> Followed[V]:
         """Load the names with a prefix into a mapping that keeps itself up to date.

@@ -5,7 +5,7 @@ caught up. A slow reader therefore uses no memory, and leader changes do not aff
 history raises `Compacted`, unless the host has recorded that none of it concerned the watch.
 """
 
-from typing import Any, Final, Generic, Literal, NamedTuple, Protocol, Self, cast
+from typing import Any, Final, Literal, NamedTuple, Protocol, Self, TypeForm, cast
 
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import QuorateError, Unreadable, UsageError
@@ -17,7 +17,6 @@ from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.watches import Space
 from quorate.core.values import codec, typed
-from quorate.core.values.typed import TypeForm, V
 from quorate.core.values.value_checks import check_text
 
 KeyEventKind = Literal["put", "delete"]
@@ -27,7 +26,7 @@ LinkEventKind = Literal["linked", "unlinked", "monitored", "unmonitored"]
 EventKind = Literal[KeyEventKind, NameEventKind, AgentEventKind, LinkEventKind]
 
 
-class Event(NamedTuple, Generic[V]):
+class Event[V = Any](NamedTuple):
     """One change delivered by a `Watch`.
 
     Attributes:
@@ -88,20 +87,20 @@ def first_revision(after: int | None, from_revision: int | None) -> int | None:
     return from_revision if after is None else after
 
 
-def as_type(value: object, kind: type[V], key: str) -> V:
+def as_type[V = Any](value: object, kind: type[V], key: str) -> V:
     """Convert a result of `codec.show_value`. Raises `WrongType`, `Unreadable`."""
     if isinstance(value, Unreadable):
         raise value
     return typed.read(value, kind, f"the value of {key!r}")
 
 
-def set_value_type(watch: Watch, kind: TypeForm[V]) -> Watch[V]:
+def set_value_type[V = Any](watch: Watch, kind: TypeForm[V]) -> Watch[V]:
     """Make a new watch convert its values, unless `kind` is None."""
     watch._kind = typed.check_type(kind)  # pyright: ignore[reportPrivateUsage]
     return watch
 
 
-class Watch(PublicApi, Generic[V]):
+class Watch[V = Any](PublicApi):
     """An async iterator of `Event` that delivers changes in order and without gaps.
 
     Stop by leaving the loop; there is nothing to close. To resume later, pass `cursor` to a new

@@ -10,6 +10,7 @@ from typing import (
     Any,
     Final,
     TypedDict,
+    TypeForm,
     Unpack,
     cast,
     overload,
@@ -29,7 +30,7 @@ from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import patterns
 from quorate.core.machine.commands import Policy
 from quorate.core.system.fence import unfenced
-from quorate.core.values.typed import UNTYPED, TypeForm, V
+from quorate.core.values.typed import UNTYPED
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter
 from quorate.hosts.agents.messaging.options import check_choice
@@ -634,7 +635,7 @@ class Agents(PublicApi):
         """Like `host.runs`, but a run that a durable method starts with it is a child run."""
         return cast("Runs", self._calls.runs)
 
-    def queue(
+    def queue[V = Any](
         self, name: str, *, type: TypeForm[V] = UNTYPED, **options: Unpack[QueueOptions]
     ) -> Queue[V]:
         """Return a handle for a job queue. This is `host.queue` for use inside agents.
@@ -916,7 +917,7 @@ class Agents(PublicApi):
         """
         await self._service.ready(deadline_of(self._group, timeout))
 
-    def topic(
+    def topic[V = Any](
         self,
         name: str,
         *,

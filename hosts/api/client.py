@@ -3,7 +3,7 @@
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, Unpack
+from typing import TYPE_CHECKING, Any, Self, TypeForm, Unpack
 
 from quorate.core.coordination.barriers import Barrier
 from quorate.core.coordination.claims import WAIT_S, Claims
@@ -12,7 +12,7 @@ from quorate.core.coordination.guards.breaker import Breaker, Failures
 from quorate.core.coordination.guards.guards import Guards
 from quorate.core.coordination.guards.limit import Limit
 from quorate.core.coordination.locks import Lock, check_slots, slots_of_lock
-from quorate.core.values.typed import UNTYPED, TypeForm, V
+from quorate.core.values.typed import UNTYPED
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -299,7 +299,7 @@ class Client(ABC):
         return Breaker(self._guards, name, failures=failures, rest=rest, on=on)
 
     @abstractmethod
-    def store(
+    def store[V = Any](
         self,
         name: str,
         *,
@@ -374,7 +374,7 @@ class Client(ABC):
         """
         await self.request("cluster.resume", timeout=timeout)
 
-    def topic(
+    def topic[V = Any](
         self,
         name: str,
         *,
@@ -404,7 +404,7 @@ class Client(ABC):
             name, type=type, ttl=ttl, messages_max=messages_max, bytes_max=bytes_max
         )
 
-    def queue(
+    def queue[V = Any](
         self, name: str, *, type: TypeForm[V] = UNTYPED, **options: Unpack[QueueOptions]
     ) -> Queue[V]:
         """Create a handle for a job queue.

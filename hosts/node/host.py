@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal, Self, Unpack
+from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeForm, Unpack
 from weakref import WeakSet
 
 from quorate.consistency.cache.cache import Cache
@@ -51,7 +51,7 @@ from quorate.core.system.tasks import (
     start_task,
     time_limit,
 )
-from quorate.core.values.typed import UNTYPED, TypeForm, V
+from quorate.core.values.typed import UNTYPED
 from quorate.hosts.agents.model.departure import Phase
 from quorate.hosts.api.agent import Agent
 from quorate.hosts.api.agents import Agents
@@ -575,7 +575,7 @@ class Host(Client, PublicApi):
 
     # --- stores -----------------------------------------------------------------------------------
 
-    def store(
+    def store[V = Any](
         self,
         name: str,
         *,

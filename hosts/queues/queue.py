@@ -9,7 +9,7 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, Unpack
+from typing import TYPE_CHECKING, Any, Final, Literal, TypedDict, Unpack
 
 from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.calls.background_calls import call_context, wait_for_earlier_turns
@@ -42,7 +42,7 @@ from quorate.core.system.fence import current_fence, refuse_if_lost, write_in_fl
 from quorate.core.telemetry import tracing
 from quorate.core.values import typed
 from quorate.core.values.codec import canonical
-from quorate.core.values.typed import V, check_type
+from quorate.core.values.typed import check_type
 from quorate.core.values.value_checks import zero_if_passed
 from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.model.durable_message import retry_fields
@@ -102,7 +102,7 @@ def _no_stage(value: object) -> None:
     raise AssertionError("a take past the last stage has received a job")
 
 
-class Queue(Generic[V]):
+class Queue[V = Any]:
     """A durable job queue. Get one from `host.queue(name)` or `host.pipeline(name, ...)`.
 
     Any host or client can put and process jobs. A job runs again if its worker dies, so handlers
@@ -650,7 +650,7 @@ class Queue(Generic[V]):
         return f"<Queue {self.name!r}>"
 
 
-async def declare_for_http(queue: Queue[V], timeout_s: float) -> None:
+async def declare_for_http[V = Any](queue: Queue[V], timeout_s: float) -> None:
     """Store the options of a handle now, instead of at its first use."""
     await queue._declare_rules(timeout_s)  # pyright: ignore[reportPrivateUsage]
 
@@ -667,7 +667,7 @@ async def _taken_job(ref: QueueRef, view: View) -> Job[Any]:
     return Job[Any](ref, view).taken_with(view["token"])
 
 
-async def take_for_http(
+async def take_for_http[V = Any](
     queue: Queue[V], ttl: float | None, *, confirm: bool, wait: bool = True
 ) -> Job[V] | None:
     """Take a job for a worker that outlives this host.
@@ -686,7 +686,7 @@ async def take_for_http(
     return None if view is None else await _taken_job(ref, view)
 
 
-async def purge_for_http(
+async def purge_for_http[V = Any](
     queue: Queue[V],
     status: str,
     request_id: str | None,
@@ -711,7 +711,7 @@ async def purge_for_http(
     return await queue._purge(status, timeout, delete=delete, start=start)  # pyright: ignore[reportPrivateUsage]
 
 
-async def retry_failed_for_http(queue: Queue[V], revision: int, *, timeout: float) -> int:
+async def retry_failed_for_http[V = Any](queue: Queue[V], revision: int, *, timeout: float) -> int:
     """Requeue the failed jobs, each at most once, and return their number.
 
     The jobs that have changed since `revision` are skipped.
@@ -747,7 +747,7 @@ async def retry_failed_for_http(queue: Queue[V], revision: int, *, timeout: floa
     return total
 
 
-async def hand_back_for_http(queue: Queue[V], job: Job[V]) -> None:
+async def hand_back_for_http[V = Any](queue: Queue[V], job: Job[V]) -> None:
     """Release a job that never reached its worker, and that can therefore still expire."""
     ref = queue._ref  # pyright: ignore[reportPrivateUsage]
     await ref.jobs.settle(
@@ -755,7 +755,7 @@ async def hand_back_for_http(queue: Queue[V], job: Job[V]) -> None:
     )
 
 
-class _JobIterator(AsyncIterator[Job[V]]):
+class _JobIterator[V = Any](AsyncIterator[Job[V]]):
     """The iterator of `take`. It is not a generator, because a cancelled wait would end one."""
 
     def __init__(self, take: Callable[[], Awaitable[Job[V]]]) -> None:

@@ -15,12 +15,13 @@ from typing import (
     NamedTuple,
     NoReturn,
     Protocol,
+    TypeForm,
     overload,
 )
 
 from quorate.core.calls.retry import Retry, retry_of
 from quorate.core.errors import UsageError
-from quorate.core.values.typed import TypeForm, V, check_type
+from quorate.core.values.typed import check_type
 from quorate.core.values.value_checks import zero_if_passed
 
 if TYPE_CHECKING:
@@ -207,7 +208,9 @@ async def step(
     return await run.step(name, call)
 
 
-async def receive(name: str, *, type: TypeForm[V] = object, timeout: float | None = None) -> V:
+async def receive[V = Any](
+    name: str, *, type: TypeForm[V] = object, timeout: float | None = None
+) -> V:
     """Wait for the next message that `run.send(name, value)` sends to this run.
 
     A `receive` that is cancelled leaves the message for the next one.

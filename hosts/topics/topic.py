@@ -6,7 +6,7 @@ Creating a handle sends nothing. Its options are sent to the cluster when it is 
 
 import math
 from collections.abc import Callable
-from typing import Any, Self, Unpack
+from typing import Any, Self, TypeForm, Unpack
 
 from quorate.consistency.store.options import UpdateOptions
 from quorate.consistency.store.receipts import Receipt
@@ -65,7 +65,7 @@ class Topic[T]:
         group: GroupTransport,
         service: TopicService,
         name: str,
-        kind: typed.TypeForm[T],
+        kind: TypeForm[T],
         **options: float | None,
     ) -> None:
         self.name = check_word(name, "topic")

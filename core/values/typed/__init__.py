@@ -8,7 +8,7 @@ read back before it is sent, and refused if it would change.
 from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, get_origin
+from typing import Any, Final, NamedTuple, TypeForm, get_origin
 
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.values.typed import deserialize
@@ -25,18 +25,6 @@ from quorate.core.values.value_checks import (
     check_size,
     is_plain,
 )
-
-if TYPE_CHECKING:
-    from typing import TypeForm as TypeForm
-else:
-    TypeForm = type
-
-V = TypeVar("V", default=Any)
-"""The type given as `type=`, or `Any` if that is omitted."""
-W = TypeVar("W", default=Any)
-"""The same for a method of a class that is generic in `V`."""
-D = TypeVar("D", default=None)
-"""The type given as `default=`, or None if that is omitted."""
 
 MISSING: Final = object()
 """A sentinel for a missing value."""

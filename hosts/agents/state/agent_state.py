@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import cached_property, partial
-from typing import Any, Final, Unpack, overload
+from typing import Any, Final, TypeForm, Unpack, overload
 
 from quorate.consistency.cache.cache import Cache
 from quorate.consistency.crdt.values import exactly
@@ -26,7 +26,6 @@ from quorate.core.coordination.read_modify_write import applied
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
 from quorate.core.structures.type_guards import is_int
 from quorate.core.values import codec, typed
-from quorate.core.values.typed import D, TypeForm, V
 from quorate.core.values.typed.defaults import own_copy
 from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
@@ -300,11 +299,11 @@ class AgentState(PublicApi, TypedKeys):
     # --- reading ----------------------------------------------------------------------------------
 
     @overload
-    async def get(
+    async def get[V = Any](
         self, key: str, *, type: TypeForm[V], **options: Unpack[ReadOptions]
     ) -> V | None: ...
     @overload
-    async def get(
+    async def get[V = Any, D = None](
         self, key: str, *, type: TypeForm[V], default: D, **options: Unpack[ReadOptions]
     ) -> V | D: ...
     @overload

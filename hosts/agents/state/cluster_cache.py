@@ -12,7 +12,6 @@ from quorate.consistency.cache.cache_commands import Applied
 from quorate.consistency.cache.options import Level
 from quorate.core.calls.background_calls import wait_for_earlier_turns
 from quorate.core.errors import UsageError
-from quorate.core.values.typed import D
 from quorate.hosts.agents.state.progress import Progress
 
 
@@ -74,7 +73,7 @@ class AgentCache:
             **{**self._options, **options},
         )
 
-    async def get(
+    async def get[D = None](
         self,
         key: str,
         default: D = None,

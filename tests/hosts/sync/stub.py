@@ -28,7 +28,7 @@ HEAD = '''"""Generated from the async API by `make stub`. Do not edit."""
 
 import builtins
 from collections.abc import Callable, Iterator
-from typing import Any, Generic, Protocol, TypedDict, overload
+from typing import Any, Protocol, TypedDict, overload
 '''
 STREAM = """
 class _Stream[T](Iterator[T], Protocol):
@@ -177,14 +177,14 @@ class Stub(ast.NodeTransformer):
         # Inherited methods are copied, so they need the argument that the base class was given.
         slices = (one.slice for one in node_of(cls).bases if isinstance(one, ast.Subscript))
         given = (getattr(one, "elts", [one])[-1] for one in slices)
-        self.inherited_value = next(map(ast.unparse, given), "Any")
+        is_generic = any(one.name == "V" for one in node_of(cls).type_params)
+        self.inherited_value = next(map(ast.unparse, given), "V" if is_generic else "Any")
         for part in parts:
             self.module, node = part.__module__, node_of(part)
             if is_typeddict(cls):
                 bases = [*(ast.unparse(self.visit(one)) for one in node.bases), "total=False"]
             elif part is cls:
-                kept = "Generic", "Mapping"
-                generic = (one for one in node.bases if ast.unparse(one).startswith(kept))
+                generic = (one for one in node.bases if ast.unparse(one).startswith("Mapping"))
                 bases += [ast.unparse(self.visit(one)) for one in generic]
             members, overloaded = list(self.members(node)), set()
             for name, one in members:
@@ -201,6 +201,7 @@ class Stub(ast.NodeTransformer):
                     lines.append(self.function(one))
             seen |= {name for name, _ in members}
         body = "\n".join(lines or ["..."]).replace("\n", "\n    ")
+        self.module = cls.__module__
         generic = self.type_parameters(node_of(cls))
         return f"class {self.visit_type(cls)}{generic}({', '.join(bases)}):\n    {body}"
 

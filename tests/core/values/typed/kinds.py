@@ -81,7 +81,7 @@ class Wallet:
 
 
 @dataclass
-class Box(Generic[T]):
+class Box(Generic[T]):  # noqa: UP046
     item: T
     rest: list[Box[T]] = field(default_factory=list)
 
@@ -292,7 +292,7 @@ class Dog(BaseModel):
 Pet = Annotated[Cat | Dog, Field(discriminator="kind")]
 
 
-class Page(BaseModel, Generic[T]):
+class Page(BaseModel, Generic[T]):  # noqa: UP046
     items: list[T]
 
 

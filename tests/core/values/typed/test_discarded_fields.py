@@ -57,16 +57,16 @@ class Typed(TypedDict):
     email: str
 
 
-class Box(BaseModel, Generic[T]):
+class Box(BaseModel, Generic[T]):  # noqa: UP046
     item: T = Field(alias="Item")
 
 
 @dataclass
-class Crate(Generic[T]):
+class Crate(Generic[T]):  # noqa: UP046
     item: T
 
 
-class Pair(NamedTuple, Generic[T]):
+class Pair(NamedTuple, Generic[T]):  # noqa: UP046
     number: int
     item: T
 

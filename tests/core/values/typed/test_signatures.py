@@ -40,7 +40,7 @@ class Bill:
     note: Hidden | None = None
 
 
-class Shelf(Generic[T]):
+class Shelf(Generic[T]):  # noqa: UP046
     def put(self, item: T) -> list[T]: ...
 
 
