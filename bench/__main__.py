@@ -22,6 +22,7 @@ from quorate.bench.runner import INTERRUPTED, exit_code, run, until_interrupted
 from quorate.bench.systems import AGENT_SYSTEMS, NAMES, SYSTEMS, peer_list
 from quorate.hosts.cli.parser import Parser
 from quorate.hosts.settings.path_arguments import path_object
+lazy from quorate.bench.plots.report_folder import write
 
 COMMANDS = ("run", "tradeoffs", "compare", "report", "peers")
 
@@ -116,8 +117,6 @@ def _report(paths: list[Path], folder: Path) -> int:
     if not plots.available():
         print(plots.HOW_TO_INSTALL, file=sys.stderr)
         return 1
-    from quorate.bench.plots.report_folder import write
-
     print("\n".join(write(results, folder)))
     return 0
 

@@ -17,6 +17,8 @@ from quorate.bench.report.blocks import as_text
 from quorate.bench.report.document import was_busy
 from quorate.bench.runner import QUESTION_WITHIN_S, exit_code, precise_loop, run, until_interrupted
 from quorate.hosts.settings.path_arguments import path_object
+lazy from quorate.bench.plots import style, tradeoff
+lazy from quorate.bench.plots.report_folder import save
 
 NAME = "tradeoffs"
 
@@ -161,9 +163,6 @@ def _show(result: dict[str, Any], out: Path, echo: Callable[[str], None], *, as_
     results_file.write(out / f"{NAME}.json", result)
     echo(f"result: {out / NAME}.json")
     if plots.available():
-        from quorate.bench.plots import style, tradeoff
-        from quorate.bench.plots.report_folder import save
-
         figure = style.drawn(tradeoff.picture, result["results"])
         assert figure is not None
         save(figure, out, NAME)

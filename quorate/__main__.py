@@ -3,13 +3,15 @@
 It dispatches to the chaos tests, the benchmarks or the main command line.
 """
 
-import gc
 import io
 import sys
-from typing import TYPE_CHECKING
+lazy import argparse
 
-if TYPE_CHECKING:
-    import argparse
+lazy from quorate.bench.__main__ import main as bench
+lazy from quorate.chaos.cli.main import main as chaos
+lazy from quorate.chaos.demo import command
+lazy from quorate.hosts.cli import main as hosts
+lazy from quorate.hosts.settings.interpreter import collector_paused
 
 
 def main() -> int:
@@ -18,24 +20,15 @@ def main() -> int:
         if isinstance(stream, io.TextIOWrapper):  # a closed stream is None
             stream.reconfigure(encoding="utf-8", errors="backslashreplace")
     if sys.argv[1:2] == ["chaos"]:
-        from quorate.chaos.cli.main import main as chaos
-
         return chaos(sys.argv[2:])
     if sys.argv[1:2] == ["bench"]:
-        from quorate.bench.__main__ import main as bench
-
         return bench(sys.argv[2:])
-    gc.disable()  # garbage collection at import and exit would take a fifth of a short command
-    from quorate.hosts.cli.main import main as hosts
-
-    gc.freeze()
-    gc.enable()
-    return hosts(demo=_demo)
+    with collector_paused():
+        run = hosts.main
+    return run(demo=_demo)
 
 
 async def _demo(args: argparse.Namespace) -> int:
-    from quorate.chaos.demo import command
-
     return await command.run(args)
 
 

@@ -3,6 +3,8 @@
 Install the extra `ai` to use this module. See `docs/reference/chat.md`.
 """
 
+from quorate.core.system.lazy_imports import load_deferred_imports
+
 try:
     from quorate.hosts.ai.chat import Chat
     from quorate.hosts.ai.delegation import specialist
@@ -26,6 +28,8 @@ try:
     from quorate.hosts.ai.tools import tools_of
     from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
     from quorate.hosts.ai.web.app import ChatApp
+
+    load_deferred_imports()
 except ModuleNotFoundError as error:
     if not (error.name or "").startswith(("pydantic", "starlette")):
         raise

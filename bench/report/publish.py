@@ -27,6 +27,7 @@ from quorate.bench.report.headline import (
 )
 from quorate.bench.report.lookup import OURS, at, find, metric
 from quorate.bench.report.sections import overload_blocks
+lazy from quorate.bench.plots import style, tradeoff
 
 ROOT = Path(__file__).resolve().parents[2]
 RESULT = ROOT / "bench/results/published.json"
@@ -187,8 +188,6 @@ def main() -> int:
     if not plots.available():
         print(plots.HOW_TO_INSTALL, file=sys.stderr)
         return 2
-    from quorate.bench.plots import style, tradeoff
-
     try:
         run = read_run(RESULT)
     except results_file.WrongResult as error:

@@ -6,7 +6,7 @@ are permanently lost (`session_repair.py`). `reads.py` decides whether a host is
 
 from collections.abc import Awaitable, Callable, Mapping
 from types import TracebackType
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 from quorate.consistency.guarantees.tokens import ACTORS_MAX, Past, check_shape
 from quorate.consistency.replica.states import GROUP
@@ -14,9 +14,7 @@ from quorate.core.calls.public_api import PublicApi
 from quorate.core.coordination.cancel_scope import CancelScope
 from quorate.core.errors import UsageError
 from quorate.core.structures.dicts import without_empty
-
-if TYPE_CHECKING:
-    from quorate.consistency.guarantees.keyring import Keyring
+lazy from quorate.consistency.guarantees.keyring import Keyring
 
 
 class Session(PublicApi):

@@ -55,6 +55,7 @@ from quorate.core.machine.watch_history import EventLog
 from quorate.core.machine.write_batch import CLOSED, LeaseChange, WriteBatch
 from quorate.core.values import codec
 from quorate.core.version import COMMAND_VERSION, GUARDED_VERSION, VERSION
+lazy from quorate.core.machine.shards import ShardTable  # a client builds no machine
 
 META_KEY: Final = b"machine"
 DIGESTS_KEY: Final = b"digests"
@@ -157,8 +158,6 @@ class Machine(MachineReads):
         self._agent_commit = AgentCommit(fx, hung, rows, self._stamped, self.large_value)
 
     def _handler_table(self) -> dict[int, Callable[[list[Any]], Result]]:
-        from quorate.core.machine.shards import ShardTable  # a client builds no machine
-
         return {
             ops.OPEN_SESSION: self._reopen_session,
             ops.CLOSE_SESSION: self._close_session,

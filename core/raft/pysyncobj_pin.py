@@ -9,6 +9,7 @@ import hashlib
 import inspect
 import pickle  # tidy-ok: only to undo PySyncObj's changes to it
 import sys
+from importlib import import_module
 from types import ModuleType
 
 from quorate.core.errors import InvariantBroken
@@ -25,6 +26,8 @@ try:
     from pysyncobj.node import Node
     from pysyncobj.syncobj import SyncObj
     from pysyncobj.transport import Transport
+
+    import_module("pysyncobj.pickle")  # makes that change, and its importers' imports may be lazy
 finally:
     pickle._Unpickler.dispatch.update(_opcodes)  # pyright: ignore[reportPrivateUsage]
 
@@ -39,7 +42,7 @@ _MODULES = ("config", "fast_queue", "journal", "node", "serializer", "syncobj", 
 def source_sha256() -> str | None:
     """Return the hex hash of the installed PySyncObj's source, or None if it is unavailable."""
     digest = hashlib.sha256()
-    for module in (sys.modules[f"pysyncobj.{name}"] for name in _MODULES):
+    for module in (import_module(f"pysyncobj.{name}") for name in _MODULES):
         digest.update(module.__name__.encode())
         try:
             digest.update(inspect.getsource(module).encode())

@@ -18,6 +18,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TextIO
+lazy import ctypes
 
 if TYPE_CHECKING or sys.platform != "win32":
     import fcntl
@@ -144,8 +145,6 @@ def birth_time_ns(path: Path) -> int:
         return int(known * 1e9)
     if sys.platform != "linux":
         return 0
-    import ctypes
-
     statx = getattr(ctypes.CDLL(None, use_errno=True), "statx", None)
     result = ctypes.create_string_buffer(_STATX_BYTES)
     wanted = _STATX_INO | _STATX_BTIME

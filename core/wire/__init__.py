@@ -8,15 +8,10 @@ connection that it dialled. Breaking one connection is therefore a true one-way 
 link can go through its own proxy. Hosts are identified by ID, not by address.
 """
 
-from importlib import import_module
-from typing import TYPE_CHECKING, Any
-
 from quorate.core.wire.auth import Auth, MutualTls, NoAuth, SharedSecret
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane, WireLimits
-
-if TYPE_CHECKING:
-    from quorate.core.wire.mesh import Mesh
+lazy from quorate.core.wire.mesh import Mesh  # a client needs this package, but not the mesh
 
 __all__ = [
     "Auth",
@@ -28,11 +23,3 @@ __all__ = [
     "SharedSecret",
     "WireLimits",
 ]
-
-
-if not TYPE_CHECKING:
-
-    def __getattr__(name: str) -> Any:
-        if name == "Mesh":  # a client needs this package, but not the mesh
-            return import_module("quorate.core.wire.mesh").Mesh
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

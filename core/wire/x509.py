@@ -5,6 +5,8 @@ The `ssl` module does not expose those. Peers' certificates are validated only b
 
 from dataclasses import dataclass
 
+lazy from cryptography import x509  # slow, and only TLS needs it
+
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
@@ -18,7 +20,6 @@ class Certificate:
 
 def certificates(pem: bytes) -> list[Certificate]:
     """Return the certificates of a PEM file in their order, or none if one cannot be parsed."""
-    from cryptography import x509  # slow, and only TLS needs it
 
     def names(certificate: x509.Certificate) -> frozenset[str]:
         try:

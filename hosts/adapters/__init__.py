@@ -3,6 +3,8 @@
 from collections.abc import Collection, Generator
 from contextlib import contextmanager
 
+from quorate.core.system.lazy_imports import load_deferred_imports  # tidy-ok: not cluster logic
+
 
 @contextmanager
 def requires_extra(module: str, *, extra: str, packages: Collection[str]) -> Generator[None]:
@@ -18,6 +20,7 @@ def requires_extra(module: str, *, extra: str, packages: Collection[str]) -> Gen
     """
     try:
         yield
+        load_deferred_imports()
     except ModuleNotFoundError as error:
         if (error.name or "").partition(".")[0] not in packages:
             raise

@@ -32,6 +32,7 @@ from pydantic_ai.messages import (
 
 from quorate.core.errors import UsageError
 from quorate.hosts.ai import files
+from quorate.hosts.ai.files import File
 from quorate.hosts.ai.question_ids import by_question, digest, key_of, set_view
 from quorate.hosts.ai.values import ChatMessage, Role
 
@@ -62,7 +63,7 @@ class Entry(NamedTuple):
     chars: int
     """The number of characters that the entry adds to the model's context."""
     calls: Calls = frozenset()
-    files: tuple[files.File, ...] = ()
+    files: tuple[File, ...] = ()
     size_bytes: int = 0
     questions: tuple[tuple[int, str], ...] = ()
     """The index in `lines` and the ID of each question."""

@@ -15,22 +15,19 @@ from quorate.hosts.agents.model.blocking import THREADS, refuse_in_thread
 from quorate.hosts.agents.model.hooks import AgentHooks, Delivery, OnCancel, Priority
 from quorate.hosts.agents.model.start_spec import meta_of
 from quorate.hosts.agents.model.turn import current_turn
-
-if TYPE_CHECKING:
-    from quorate.core.calls.retry import Retry
-    from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.model.classes import CodeNeed, Method
-    from quorate.hosts.agents.model.fence import Fence
-    from quorate.hosts.agents.model.message import Sender
-    from quorate.hosts.agents.ownership.ownership import Ownership
-    from quorate.hosts.agents.reminders.reminders import Fired, Reminders, Waiting
-    from quorate.hosts.agents.reminders.timers import Timers
-    from quorate.hosts.agents.state.agent_state import AgentState
-    from quorate.hosts.api.agents import Agents
-    from quorate.hosts.queues.outbox import JobOutbox
-    from quorate.hosts.runs.local_runs import LocalRuns
-    from quorate.hosts.runs.runs import Runs
-    from quorate.hosts.topics.topics import Topics
+lazy from quorate.hosts.agents.activation.activation import Activation
+lazy from quorate.hosts.agents.model.classes import CodeNeed, Method
+lazy from quorate.hosts.agents.model.fence import Fence
+lazy from quorate.hosts.agents.model.message import Sender
+lazy from quorate.hosts.agents.ownership.ownership import Ownership
+lazy from quorate.hosts.agents.reminders.reminders import Fired, Reminders, Waiting
+lazy from quorate.hosts.agents.reminders.timers import Timers
+lazy from quorate.hosts.agents.state.agent_state import AgentState
+lazy from quorate.hosts.api.agents import Agents
+lazy from quorate.hosts.queues.outbox import JobOutbox
+lazy from quorate.hosts.runs.local_runs import LocalRuns
+lazy from quorate.hosts.runs.runs import Runs
+lazy from quorate.hosts.topics.topics import Topics
 
 
 @dataclass(frozen=True, slots=True)

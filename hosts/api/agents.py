@@ -3,10 +3,10 @@
 `Agents` checks arguments, and calls a host's `AgentService` or its counterpart on a client.
 """
 
+import builtins
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import (
-    TYPE_CHECKING,
     Any,
     Final,
     TypedDict,
@@ -48,10 +48,7 @@ from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.queue import Queue, QueueOptions, Work
 from quorate.hosts.topics.topic import Topic
 from quorate.hosts.topics.topic_service import TopicService
-
-if TYPE_CHECKING:
-    from quorate.hosts.runs.runs import Runs
-
+lazy from quorate.hosts.runs.runs import Runs
 
 POLICIES: Final = ("fail", "use_existing", "replace")
 ORPHANS: Final = ("stop", "continue", "adopt")
@@ -174,7 +171,7 @@ class Agents(PublicApi):
             await self._service.remote.hear_hosts(deadline_of(self._group, timeout))
         return self.given(text)
 
-    def kinds(self) -> list[str]:
+    def kinds(self) -> builtins.list[str]:
         """List the agent classes that this host can run.
 
         Returns:
@@ -785,7 +782,7 @@ class Agents(PublicApi):
         """
         return self._group.watch("agent", prefix, None, first_revision(after, from_revision))
 
-    def history(self, name: str, *, limit: int | None = None) -> list[dict[str, Any]]:
+    def history(self, name: str, *, limit: int | None = None) -> builtins.list[dict[str, Any]]:
         """Return an agent's lifecycle events, as far back as this host retains events.
 
         Args:
@@ -865,7 +862,7 @@ class Agents(PublicApi):
             name, meta, timeout=timeout, request_id=request_id, retry=retry
         )
 
-    def hosts(self) -> list[dict[str, Any]]:
+    def hosts(self) -> builtins.list[dict[str, Any]]:
         """List the hosts that run agents.
 
         Returns:
@@ -873,7 +870,7 @@ class Agents(PublicApi):
         """
         return self._service.placement.candidates.hosts()
 
-    def dead_letters(self, name: str | None = None) -> list[DeadLetter]:
+    def dead_letters(self, name: str | None = None) -> builtins.list[DeadLetter]:
         """List dead letters: messages, reminders and notices that were not handled.
 
         The list combines the dead letters in this host's memory with those that the Raft group
@@ -887,7 +884,7 @@ class Agents(PublicApi):
         """
         return self._service.dead_letters(name)
 
-    def reports(self) -> list[Any]:
+    def reports(self) -> builtins.list[Any]:
         """List what was lost or reconciled in failovers, partition healing and restores.
 
         Returns:

@@ -3,7 +3,8 @@
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, TypeForm, Unpack
+from typing import Any, Self, TypeForm, Unpack
+lazy from asyncio import AbstractEventLoop
 
 from quorate.core.coordination.barriers import Barrier
 from quorate.core.coordination.claims import WAIT_S, Claims
@@ -13,24 +14,21 @@ from quorate.core.coordination.guards.guards import Guards
 from quorate.core.coordination.guards.limit import Limit
 from quorate.core.coordination.locks import Lock, check_slots, slots_of_lock
 from quorate.core.values.typed import UNTYPED
-
-if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop
-
-    from quorate.consistency.guarantees.levels import OnPartition, UpdateLevel
-    from quorate.consistency.guarantees.session import Session
-    from quorate.consistency.store.store import Store
-    from quorate.core.calls.retry import Retry
-    from quorate.core.coordination.kv import KV
-    from quorate.core.coordination.leases import Leases
-    from quorate.core.coordination.name_registry import Registry
-    from quorate.hosts.api.agents import Agents
-    from quorate.hosts.api.health import Health
-    from quorate.hosts.queues.handler_runner import Stage
-    from quorate.hosts.queues.queue import Queue, QueueOptions, Work
-    from quorate.hosts.queues.workers import Workers
-    from quorate.hosts.runs.runs import Runs
-    from quorate.hosts.topics.topic import Topic
+lazy from quorate.consistency.guarantees.levels import OnPartition, UpdateLevel
+lazy from quorate.consistency.guarantees.session import Session
+lazy from quorate.consistency.store.store import Store
+lazy from quorate.core.calls.retry import Retry
+lazy from quorate.core.coordination.kv import KV
+lazy from quorate.core.coordination.leases import Leases
+lazy from quorate.core.coordination.name_registry import Registry
+lazy from quorate.hosts.api.agents import Agents
+lazy from quorate.hosts.api.health import Health
+lazy from quorate.hosts.api.shards import run_shards
+lazy from quorate.hosts.queues.handler_runner import Stage
+lazy from quorate.hosts.queues.queue import Queue, QueueOptions, Work
+lazy from quorate.hosts.queues.workers import Workers
+lazy from quorate.hosts.runs.runs import Runs
+lazy from quorate.hosts.topics.topic import Topic
 
 
 class Client(ABC):
@@ -226,8 +224,6 @@ class Client(ABC):
             Exception: The function's error, if `retry` allows no further attempt. Another process
                 takes over.
         """
-        from quorate.hosts.api.shards import run_shards
-
         await run_shards(self._claims, self._workers, name, None, function, ttl, retry)
 
     async def shards(
@@ -257,8 +253,6 @@ class Client(ABC):
             Exception: A function's error, if `retry` allows no further attempt. Other processes
                 take over all shards of this one.
         """
-        from quorate.hosts.api.shards import run_shards
-
         await run_shards(self._claims, self._workers, name, count, function, ttl, retry)
 
     def limit(self, name: str, amount: float | None = None, *, per: float | None = None) -> Limit:

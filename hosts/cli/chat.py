@@ -18,6 +18,7 @@ from quorate.hosts.cli.blocking import beside
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.standard_input import open_input, read_lines
 from quorate.hosts.operations.formatting.escaping import echo, json_text, line
+lazy from quorate.hosts.node.host import Host
 
 KIND: Final = "quorate.ai:Chat"
 READY_S: Final = 60.0
@@ -25,8 +26,6 @@ READY_S: Final = 60.0
 
 async def alone(args: argparse.Namespace) -> int:
     """Start a single host in this process and chat through it."""
-    from quorate.hosts.node.host import Host
-
     try:
         # The import takes seconds, so do it before the host has a lease to renew.
         import_module("quorate.ai")

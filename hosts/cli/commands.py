@@ -15,6 +15,7 @@ from quorate.hosts.cli.standard_input import has_piped_input, is_piped, open_inp
 from quorate.hosts.operations import table
 from quorate.hosts.operations.formatting.agent_tables import pairs
 from quorate.hosts.operations.formatting.escaping import echo
+lazy from quorate.hosts.operations.json_values import parse_field
 
 if TYPE_CHECKING:
     from quorate.hosts.cli.client import AdminClient
@@ -201,8 +202,6 @@ def _split_values(text: str) -> list[str]:
 
 
 def _from_json(field: Field, given: str | list[str], args: argparse.Namespace) -> Any:
-    from quorate.hosts.operations.json_values import parse_field
-
     if isinstance(given, list):
         return [_from_json(field, one, args) for one in given]
     try:

@@ -9,6 +9,7 @@ from quorate.hosts.cli.parser import ADMIN_DEFAULT
 from quorate.hosts.operations.formatting.escaping import echo, json_text
 from quorate.hosts.settings.text_files import token_lines
 from quorate.hosts.settings.value_checks import checked_path
+lazy from quorate.hosts.cli import chat, lock
 
 
 async def run(args: argparse.Namespace) -> int:
@@ -23,13 +24,9 @@ async def run(args: argparse.Namespace) -> int:
         echo("quorate: QUORATE_CA is empty, so only https:// addresses use TLS", error=True)
     ca = args.ca or (checked_path(ca, "QUORATE_CA") if ca else None)
     if args.command == "lock":
-        from quorate.hosts.cli import lock
-
         return await lock.run(args, address, token, ca)
     async with AdminClient(address, token, args.timeout, ca) as client:
         if args.command == "chat":
-            from quorate.hosts.cli import chat
-
             return await chat.talk(args, client)
         answer = await commands.run(args, client)
     if isinstance(answer, int):

@@ -11,12 +11,14 @@ import json
 import logging
 import os
 from contextlib import suppress
+from importlib import import_module
 
 from quorate.hosts.cli import logs
 from quorate.hosts.cli.settings import gather, secret_files
 from quorate.hosts.node.datadir.permissions import name_open_files
-from quorate.hosts.node.host import Host
+from quorate.hosts.node.host import ADMIN_MODULE, Host
 from quorate.hosts.operations.formatting.escaping import echo
+from quorate.hosts.settings.interpreter import collector_paused
 
 
 async def run(args: argparse.Namespace) -> int:
@@ -33,6 +35,9 @@ async def run(args: argparse.Namespace) -> int:
             "the admin API needs no token, because a host ignores QUORATE_TOKEN: use "
             "--admin-token-file"
         )
+    if settings.admin is not None:
+        with collector_paused():
+            import_module(ADMIN_MODULE)
     async with host:
         _report_ready(host, as_json=args.json)
         with suppress(asyncio.CancelledError):  # A signal; see `quorate.hosts.node.run_main`.

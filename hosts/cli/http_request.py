@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 
 from quorate.core.errors import UsageError
 from quorate.hosts.cli.blocking import beside
+lazy from quorate.core.wire.tls import explain_failures  # slow, and only HTTPS needs it
 
 PIECE_BYTES = 1 << 20
 EVENT_BYTES_MAX = 64 << 20
@@ -184,8 +185,6 @@ class Exchange:
 
 def believing(ca: str | None) -> ssl.SSLContext:
     """Return a TLS context that trusts `ca`, or the system's CAs. Raises `UsageError`."""
-    from quorate.core.wire.tls import explain_failures  # slow, and only HTTPS needs it
-
     try:
         context = ssl.create_default_context(cafile=ca)
     except OSError as error:  # Includes ssl.SSLError.

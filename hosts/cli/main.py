@@ -17,6 +17,10 @@ from quorate.hosts.cli.parser import build, parse
 from quorate.hosts.operations.formatting import tables
 from quorate.hosts.operations.formatting.escaping import echo, json_text
 from quorate.hosts.operations.problems import problem as problem_of
+from quorate.hosts.settings.interpreter import collector_paused
+lazy from quorate.hosts.cli import backup, certs, chat, dispatch, history_check, host
+lazy from quorate.hosts.node import run_main
+lazy from quorate.hosts.settings import loop
 
 INTERRUPTED = 130
 WITH_LOOP = ("backup", "chat", "lock", "recover", "restore")
@@ -42,18 +46,13 @@ def main(argv: Sequence[str] | None = None, demo: Demo | None = None) -> int:
         return 2
     try:
         if args.command == "host" and not args.words:
-            from quorate.hosts.cli import host
-            from quorate.hosts.node import run_main
-
-            return run_main.run(host.run(args))
+            with collector_paused():
+                run_host = host.run
+            return run_main.run(run_host(args))
         if args.command == "demo":
-            from quorate.hosts.settings import loop
-
             assert demo is not None
             return loop.run(demo(args))
         if args.command in WITH_LOOP or (args.command == "run" and args.verb == "check"):
-            from quorate.hosts.settings import loop
-
             return loop.run(_command(args))
         return blocking.run_without_loop(_command(args))
     except Problem as problem:
@@ -71,23 +70,13 @@ async def _command(args: argparse.Namespace) -> int:
     if args.command == "host":
         _as_order_about_a_host(args)
     if args.command == "certs":
-        from quorate.hosts.cli import certs
-
         return certs.run(args)
     if args.command == "check":
-        from quorate.hosts.cli import history_check
-
         return history_check.run(args)
     if args.command in ("restore", "recover"):
-        from quorate.hosts.cli import backup
-
         return backup.restore(args) if args.command == "restore" else backup.recover(args)
     if args.command == "chat" and args.data:
-        from quorate.hosts.cli import chat
-
         return await chat.alone(args)
-    from quorate.hosts.cli import dispatch
-
     return await dispatch.run(args)
 
 

@@ -10,6 +10,7 @@ import re
 from collections.abc import Sequence
 from functools import partial
 from typing import Any, NoReturn
+lazy import textwrap  # only the help needs it
 
 from quorate.consistency.check.model_names import MODELS
 from quorate.hosts.cli import backup_arguments, cert_arguments
@@ -120,8 +121,6 @@ def build(only: str | None = None, verb: str | None = None) -> argparse.Argument
 
 def _group_help(parser: argparse.ArgumentParser, commands: Subparsers) -> None:
     """List the commands under `GROUPS`, as text, because argparse cannot group subcommands."""
-    import textwrap  # only the help needs it
-
     indent = " " * (max(map(len, commands.choices)) + 2)
     wrapper = textwrap.TextWrapper(max(_columns() - 4, 2 * len(indent)), subsequent_indent=indent)
     for title, names in GROUPS.items():

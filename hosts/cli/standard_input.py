@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.hosts.settings.text_files import not_utf8
+lazy from quorate.core.system import platform  # Most commands start faster without it.
 
 INPUT_CHARS_MAX = 16 << 20
 """Four times the limit of a request, because the indentation of JSON is not sent."""
@@ -48,6 +49,4 @@ def is_piped() -> bool:
 
 def has_piped_input() -> bool:
     """Return whether a pipe or file has data now, without consuming any."""
-    from quorate.core.system import platform  # Most commands start faster without it.
-
     return is_piped() and platform.has_data(sys.stdin)

@@ -8,10 +8,9 @@ import asyncio
 import sys
 import threading
 from collections.abc import Callable
-from functools import partial
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from quorate.core.calls.retry import Retry
 from quorate.core.coordination.kv import KV
@@ -19,6 +18,7 @@ from quorate.core.coordination.leases import TTL_MIN_S, Leases
 from quorate.core.errors import ConfigError, UsageError
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.system import platform
+from quorate.core.system.lazy_imports import load_deferred_imports
 from quorate.core.system.tasks import run_to_completion
 from quorate.hosts.agents.model.log_context import label_log_records
 from quorate.hosts.api.client import Client
@@ -26,22 +26,29 @@ from quorate.hosts.client.connection import PULSE_S, ClusterLink
 from quorate.hosts.client.dial import Dialler
 from quorate.hosts.client.host_only import refusal, refusing
 from quorate.hosts.client.transport import RemoteTransport
+lazy from quorate.consistency.guarantees.session import Session
+lazy from quorate.consistency.store.store import Store
+lazy from quorate.core.coordination.claims import Claims
+lazy from quorate.core.coordination.guards.guards import Guards
+lazy from quorate.core.coordination.name_registry import Registry
+lazy from quorate.hosts.api.agents import Agents
+lazy from quorate.hosts.api.health import Health, health_of
+lazy from quorate.hosts.client.services import ClientServices
+lazy from quorate.hosts.client.stores import RemoteSession, RemoteStore, RemoteTypedStore
+lazy from quorate.hosts.operations import table
+lazy from quorate.hosts.queues.workers import Workers
+lazy from quorate.hosts.runs.runs import Runs
 
-if TYPE_CHECKING:
-    from quorate.consistency.guarantees.session import Session
-    from quorate.consistency.store.store import Store
-    from quorate.core.coordination.claims import Claims
-    from quorate.core.coordination.guards.guards import Guards
-    from quorate.core.coordination.name_registry import Registry
-    from quorate.hosts.api.agents import Agents
-    from quorate.hosts.api.health import Health
-    from quorate.hosts.client.services import ClientServices
-    from quorate.hosts.queues.workers import Workers
-    from quorate.hosts.runs.runs import Runs
-
-_import_services: Final = partial(import_module, "quorate.hosts.client.services")
+SERVICES_MODULE: Final = "quorate.hosts.client.services"
 if "quorate.hosts.node.host" in sys.modules:  # no later import may block a host; see also `host.py`
-    _import_services()
+    import_module(SERVICES_MODULE)
+
+
+def _import_services() -> None:
+    import_module(SERVICES_MODULE)
+    load_deferred_imports()
+
+
 # A child would keep the modules that another thread has only half imported.
 platform.before_fork(_import_services)
 
@@ -129,8 +136,7 @@ class _Components:
     def services(self) -> ClientServices:
         # Every lease belongs to a service, so this import cannot delay a renewal.
         if self._services is None:
-            from quorate.hosts.client.services import ClientServices
-
+            _import_services()
             with self._building:  # a handle may be made in any thread
                 self._services = self._services or ClientServices(self.transport, self._ttl_s)
         return self._services
@@ -208,8 +214,6 @@ class RemoteClient(Client):
         return self._parts.services.jobs.workers
 
     def store(self, name: str, **options: Any) -> Store:
-        from quorate.hosts.client.stores import RemoteStore, RemoteTypedStore
-
         if options.pop("merge", None) is not None:
             raise refusal("store(merge=)")
         kind = options.pop("type", None)
@@ -217,8 +221,6 @@ class RemoteClient(Client):
         return store if kind is None else RemoteTypedStore(store, kind)
 
     def session(self, token: bytes | None = None) -> Session:
-        from quorate.hosts.client.stores import RemoteSession
-
         return RemoteSession(self._parts.transport, token)
 
     async def ready(self, timeout: float = 10.0) -> None:
@@ -231,8 +233,6 @@ class RemoteClient(Client):
     async def health(
         self, *, timeout: float | None = None, retry: Retry | int | None = None
     ) -> Health:
-        from quorate.hosts.api.health import health_of
-
         verdict = await self._parts.transport.once.again(
             lambda left_s: self._parts.link.read("health", left_s),
             timeout=timeout,
@@ -249,8 +249,6 @@ class RemoteClient(Client):
         request_id: str | None = None,
         **fields: Any,
     ) -> Any:
-        from quorate.hosts.operations import table
-
         link, once = self._parts.link, self._parts.transport.once
         declared = table.callable_by_name(operation)
         send = link.change if declared.writes else link.read

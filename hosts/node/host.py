@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeForm, Unpack
+from typing import Any, Final, Literal, Self, TypeForm, Unpack
 from weakref import WeakSet
 
 from quorate.consistency.cache.cache import Cache
@@ -42,6 +42,7 @@ from quorate.core.errors import (
 from quorate.core.raft.members import Configuration
 from quorate.core.system.fence import unfenced
 from quorate.core.system.forks import keep_loop_from_children, tell_children
+from quorate.core.system.lazy_imports import load_deferred_imports
 from quorate.core.system.tasks import (
     cancel_and_wait,
     loop_countdown,
@@ -80,9 +81,8 @@ from quorate.hosts.settings.default_timeouts import REMOVE_TIMEOUT_S
 from quorate.hosts.settings.interpreter import tune_interpreter
 from quorate.hosts.settings.keywords import CacheKeywords, HostSettings
 from quorate.hosts.settings.value_checks import check_placeholder, checked_path
-
-if TYPE_CHECKING:
-    from quorate.hosts.node.backup.info import BackupInfo
+lazy from quorate.hosts.node.backup.create import back_up
+lazy from quorate.hosts.node.backup.info import BackupInfo
 
 State = Literal["new", "starting", "running", "stopping", "stopped", "failed"]
 if "quorate.hosts.client.client" in sys.modules:  # its deferred import would block a host's loop
@@ -215,9 +215,10 @@ class Host(Client, PublicApi):
             raise UsageError(f"host {self.id!r} is {self.state}: make a new Host to start again")
         self.state = "starting"
         name_open_keys(self.settings)
-        # This slow import blocks the loop, so do it before peers expect heartbeats.
+        # These slow imports block the loop, so do them before peers expect heartbeats.
         if self.settings.admin is not None:
             import_module(ADMIN_MODULE)
+        load_deferred_imports()
         if self.settings.tune_interpreter:
             tune_interpreter()
         loop = asyncio.get_running_loop()
@@ -261,6 +262,7 @@ class Host(Client, PublicApi):
             if (address := self.settings.admin) is not None:
                 self._admin = await import_module(ADMIN_MODULE).start_server(self, address)
                 self.admin_address = self._admin.address
+                load_deferred_imports()  # of the handlers, which the server has loaded by name
             self._spawn(self.members.maintain(), "maintain members")
             if runtime.bootstrap.ticket:
                 self._spawn(ask_to_join(runtime), "join")
@@ -674,8 +676,6 @@ class Host(Client, PublicApi):
             Unavailable: The cluster cannot be copied now, the disk is full, or the timeout passed.
             UsageError: The path cannot be written.
         """
-        from quorate.hosts.node.backup.create import back_up  # loaded only if it is needed
-
         return await back_up(self.runtime, path, timeout, history=history)
 
     async def leave(self, *, timeout: float | None = None) -> None:

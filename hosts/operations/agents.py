@@ -5,6 +5,7 @@ from argparse import Namespace
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypedDict
+lazy import asyncio
 
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -33,6 +34,9 @@ from quorate.hosts.operations.hosts import Amounts, Labels
 from quorate.hosts.operations.operation import Argument, ClientCall, Command, Operation
 from quorate.hosts.operations.pagination import Page, first_of, fitting
 from quorate.hosts.settings.default_timeouts import DRAIN_TIMEOUT_S
+lazy from quorate.hosts.agents.messaging.dead_letters import find_letter
+lazy from quorate.hosts.agents.messaging.proxy import AgentProxy
+lazy from quorate.hosts.agents.model.names import check_name
 
 if TYPE_CHECKING:
     from quorate.hosts.node.host import Host
@@ -124,8 +128,6 @@ async def list_agents(call: Call, request: ListAgents) -> dict[str, Any]:
 
     Without a majority, the list is this host's copy, which may be stale.
     """
-    import asyncio
-
     wanted: dict[str, Any] = msgspec.structs.asdict(request) | {"limit": PAGE_AGENTS}
     with suppress(QuorateError, TimeoutError):  # Without a majority, use the local copy.
         async with asyncio.timeout(UP_TO_DATE_S):
@@ -258,8 +260,6 @@ def proxy_for(host: Host, name: str, method: str) -> Any:
     Raises:
         UsageError: The method is private, or is an attribute of the proxy itself.
     """
-    from quorate.hosts.agents.messaging.proxy import AgentProxy
-
     if method.startswith("_") or hasattr(AgentProxy, method):
         raise UsageError(f"{method!r} is not a callable agent method")
     return host.agents.get(name)
@@ -349,8 +349,6 @@ async def move(call: Call, request: Move) -> Place:
 
     Messages stay in order. If the move fails, the agent continues on its old host.
     """
-    from quorate.hosts.agents.model.names import check_name
-
     place = await call.host.runtime.agents.parts.migration.move(
         check_name(request.name), request.to, request.strategy, call.timeout, life=request.life or 0
     )
@@ -720,8 +718,6 @@ async def retry_dead_letter(call: Call, request: OneDeadLetter) -> RetriedDeadLe
 
     Send the request to the host that listed the dead letter, because some exist only there.
     """
-    from quorate.hosts.agents.messaging.dead_letters import find_letter
-
     group = call.group
     id_ = request.id
     await group.read_point("linearizable", call.timeout)

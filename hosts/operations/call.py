@@ -8,6 +8,7 @@ from msgspec import Struct
 from quorate.core.errors import UsageError
 from quorate.hosts.operations import table
 from quorate.hosts.operations.fields import plain
+lazy from quorate.core.group.idempotency import check_request_id
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -39,8 +40,6 @@ class Call(Struct, frozen=True):
     @property
     def valid_request_id(self) -> str | None:
         """The request ID, or None if it is invalid, for operations that never refused one."""
-        from quorate.core.group.idempotency import check_request_id
-
         try:
             return check_request_id(self.request_id)
         except UsageError:

@@ -2,6 +2,7 @@
 
 import json
 from typing import TYPE_CHECKING, Annotated, Any, Final
+lazy import asyncio
 
 from msgspec import Meta, Struct
 
@@ -10,6 +11,12 @@ from quorate.hosts.operations.call import Call
 from quorate.hosts.operations.fields import Empty, Object
 from quorate.hosts.operations.formatting import tables
 from quorate.hosts.operations.operation import Command, Operation, Transport
+lazy from quorate.core.values import codec
+lazy from quorate.hosts.api.health import overview_of
+lazy from quorate.hosts.node.datadir.backup_records import NAMESPACE, PAUSED_KEY
+lazy from quorate.hosts.node.health.collect import REACHABILITY
+lazy from quorate.hosts.node.membership.client_redirect import ADMIN_NAMESPACE
+lazy from quorate.hosts.operations.stored_failures import stored_failures
 
 if TYPE_CHECKING:
     from quorate.hosts.node.host import Host
@@ -68,9 +75,6 @@ class Cluster(Struct):
 
 def admin_address_of(host: Host, host_id: str) -> str | None:
     """Return the address of the admin API that the host `host_id` has published, if any."""
-    from quorate.core.values import codec
-    from quorate.hosts.node.membership.client_redirect import ADMIN_NAMESPACE
-
     row = host.runtime.group.machine.kv_get(host_id, ADMIN_NAMESPACE)
     return None if row is None else str(codec.decode_value(row.value))
 
@@ -147,8 +151,6 @@ async def resume(call: Call, request: Empty) -> Empty:
 
     This does nothing if the cluster is not paused.
     """
-    from quorate.hosts.node.datadir.backup_records import NAMESPACE, PAUSED_KEY
-
     await call.host.kv.namespace(NAMESPACE, reserved=True).delete(PAUSED_KEY, timeout=call.timeout)
     return Empty()
 
@@ -180,10 +182,6 @@ async def reachability(call: Call, request: Empty) -> dict[str, Any]:
 
     A host that does not answer within a second has an error string in place of its links.
     """
-    import asyncio
-
-    from quorate.hosts.node.health.collect import REACHABILITY
-
     host = call.host
     timeout_s = min(call.timeout, ASK_MAX_S)
 
@@ -213,8 +211,6 @@ async def overview(call: Call, request: Empty) -> Object:
 
     It has the health, links, agent counts and events. The fields are not stable.
     """
-    from quorate.hosts.api.health import overview_of
-
     host = call.host
     survey = await host.survey.find(call.timeout, details=True)
     found = overview_of(survey, host.agents.hosts() if survey.own["in_service"] else ())
@@ -243,8 +239,6 @@ async def failures(call: Call, request: Empty) -> Object:
 
     The fields are not stable.
     """
-    from quorate.hosts.operations.stored_failures import stored_failures
-
     return await stored_failures(call.host, call.timeout)
 
 

@@ -9,6 +9,9 @@ from quorate.hosts.operations.call import Call
 from quorate.hosts.operations.fields import Empty
 from quorate.hosts.operations.formatting import tables
 from quorate.hosts.operations.operation import Command, Operation
+lazy from quorate.core.machine import commands, results
+lazy from quorate.core.machine.watch_history import LIMIT_KEY, LIMIT_NAMESPACE
+lazy from quorate.core.values import codec
 
 SECTION = "Host and cluster"
 BY_NAME = "This is for operators. A program calls it by name, with `host.request`."
@@ -135,10 +138,6 @@ async def limit_history(call: Call, request: HistoryLimitRequest) -> HistoryLimi
 
     The limit is from 16 MiB to 1 TiB. A watch cannot resume from before the retained history.
     """
-    from quorate.core.machine import commands, results
-    from quorate.core.machine.watch_history import LIMIT_KEY, LIMIT_NAMESPACE
-    from quorate.core.values import codec
-
     group = call.group
     value = codec.dumps(request.bytes)
     put = commands.put(LIMIT_KEY, value, ns=LIMIT_NAMESPACE)

@@ -14,6 +14,12 @@ from quorate.core.errors import UsageError
 from quorate.hosts.operations.call import Call
 from quorate.hosts.operations.fields import QUERY, Positive
 from quorate.hosts.operations.operation import Argument
+lazy from quorate.consistency.guarantees.levels import default_level
+lazy from quorate.core.coordination.holders import holding
+lazy from quorate.core.machine import argument_checks, locks
+lazy from quorate.core.machine.claim_checks import encode_claim
+lazy from quorate.core.machine.machine import Machine
+lazy from quorate.core.system.fence import LOST, Fence, Grant, current_fence, fenced_by
 
 FENCE_ARGUMENTS: Final = (
     ("--if-lock:lock", "--if-election:election"),
@@ -38,13 +44,6 @@ async def fence_of(
     """
     if request.lock is None and request.election is None and request.token is None:
         return nullcontext()
-    from quorate.consistency.guarantees.levels import default_level
-    from quorate.core.coordination.holders import holding
-    from quorate.core.machine import argument_checks, locks
-    from quorate.core.machine.claim_checks import encode_claim
-    from quorate.core.machine.machine import Machine
-    from quorate.core.system.fence import LOST, Fence, Grant, current_fence, fenced_by
-
     if request.token is None or (request.lock is None) == (request.election is None):
         raise UsageError("a fenced write needs a token, and either a lock or an election")
     if (options.get("consistency") or default_level(options)) != "strong":

@@ -10,6 +10,7 @@ from quorate.hosts.operations.formatting import tables
 from quorate.hosts.operations.idempotency import unless_finished
 from quorate.hosts.operations.operation import Command, Operation
 from quorate.hosts.operations.pagination import Page, first_of
+lazy from quorate.core.coordination.guards import listing
 
 SECTION = "Keys, names and locks"
 
@@ -47,8 +48,6 @@ async def list_limits(call: Call, request: PageRequest) -> dict[str, Any]:
 
     The list is this host's copy, which may be stale.
     """
-    from quorate.core.coordination.guards import listing
-
     group = call.group
     limits = listing.limits(group.machine, request.after, group.time.now_ms())
     return first_of("limits", limits, request.limit)
@@ -81,8 +80,6 @@ async def list_breakers(call: Call, request: PageRequest) -> dict[str, Any]:
 
     The list is this host's copy, which may be stale.
     """
-    from quorate.core.coordination.guards import listing
-
     group = call.group
     breakers = listing.breakers(group.machine, request.after, group.time.now_ms())
     return first_of("breakers", breakers, request.limit)

@@ -11,6 +11,7 @@ from quorate.hosts.operations.fields import BODY, Amount, Empty, LeaseId
 from quorate.hosts.operations.formatting import agent_tables as tables
 from quorate.hosts.operations.operation import Argument, Command, Operation
 from quorate.hosts.settings.default_timeouts import DRAIN_TIMEOUT_S
+lazy from quorate.hosts.settings.config import check_labels
 
 SECTION = "Agents"
 HOST = "/v1/hosts/{id}"
@@ -177,8 +178,6 @@ async def set_labels(call: Call, request: SetLabels) -> LabelsSet:
 
     The body replaces all labels, and overrides the host's own setting until a reset.
     """
-    from quorate.hosts.settings.config import check_labels
-
     labels = request.labels or {}
     check_labels(call.host.settings, labels)
     await call.host.agents.set_labels(labels, request.id, timeout=call.timeout)

@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from quorate.hosts.operations.call import Call
+lazy from quorate.core.calls.retry import OutcomeTracker
 
 
 async def unless_finished[T: (int, bool)](
@@ -13,8 +14,6 @@ async def unless_finished[T: (int, bool)](
 
     A request that did not finish runs again, so `work` must be safe to repeat.
     """
-    from quorate.core.calls.retry import OutcomeTracker
-
     if call.request_id is None:
         return await work(timeout=call.timeout)
     group = call.group

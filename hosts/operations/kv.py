@@ -26,12 +26,16 @@ from quorate.hosts.operations.fields import (
 from quorate.hosts.operations.formatting import tables
 from quorate.hosts.operations.operation import EVENTS, Argument, Command, Operation
 from quorate.hosts.operations.pagination import Page, cursor, fitting
+lazy from quorate.core.coordination import txn
+lazy from quorate.core.coordination.kv import distinct, record_of, records_of
+lazy from quorate.core.group import large_values
+lazy from quorate.core.machine.large_values import size_of
+lazy from quorate.core.machine.machine import Machine
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from quorate.core.coordination import kv
-    from quorate.core.machine.machine import Machine
     from quorate.core.machine.records import KvRecord
 
 SECTION = "Keys, names and locks"
@@ -177,8 +181,6 @@ async def write(call: Call, request: PutKey | DeleteKey, wanted: Conditions) -> 
 async def _write_if(
     call: Call, request: PutKey | DeleteKey, wanted: Conditions
 ) -> kv.Receipt | None:
-    from quorate.core.coordination import txn
-
     key = request.key
     conditions = [txn.revision(key) != other for other in wanted.not_revisions]
     if wanted.version is not None:
@@ -371,8 +373,6 @@ async def list_keys(call: Call, request: ListKeys) -> Records:
 
     Each page is read at one revision, and includes the values.
     """
-    from quorate.core.coordination.kv import records_of
-    from quorate.core.machine.large_values import size_of
 
     def row_bytes(row: KvRecord) -> int:
         return len(row.key.encode()) + size_of(row.value) + ROW_FIELDS_BYTES
@@ -422,10 +422,6 @@ async def get_many(call: Call, request: GetKeys) -> Found:
     The response has the records of the keys that exist, in the order of the request. A request
     has at most 1,000 keys, and its URL at most 16 KiB.
     """
-    from quorate.core.coordination.kv import distinct, record_of
-    from quorate.core.group import large_values
-    from quorate.core.machine.machine import Machine
-
     group, args = call.host.runtime.group, (distinct(request.keys), "")
     found = await group.read(request.level, call.timeout, Machine.kv_many, *args)
     _, rows = await group.large.current(

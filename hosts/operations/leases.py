@@ -13,9 +13,12 @@ from quorate.core.errors import LimitExceeded, NotFound, UsageError
 from quorate.hosts.operations.call import Call
 from quorate.hosts.operations.fields import LeaseId, Seconds
 from quorate.hosts.operations.operation import Command, Operation
+lazy from quorate.core.coordination.leases import THING, TTL_MIN_S
+lazy from quorate.core.machine import commands, results
+lazy from quorate.hosts.agents.directory.hosts import NAMESPACE, PREFIX, read_row
+lazy from quorate.hosts.settings.roles import demand
 
 if TYPE_CHECKING:
-    from quorate.core.machine import commands
     from quorate.hosts.node.host import Host
     from quorate.hosts.settings.roles import Role
 
@@ -44,9 +47,6 @@ class Revoked(Struct):
 def check_leases(role: Role, host: Host, leases: Container[int]) -> None:
     """Raise `Forbidden` if an application tries to change the lease of a host's agents."""
     if role == "application":
-        from quorate.hosts.agents.directory.hosts import NAMESPACE, PREFIX, read_row
-        from quorate.hosts.settings.roles import demand
-
         for record in host.runtime.group.machine.kv_rows(PREFIX, NAMESPACE):
             if (row := read_row(record.value)) and row.lease and row.lease in leases:
                 demand("operate", role, "changing the lease of a host")
@@ -80,9 +80,6 @@ async def grant(call: Call, request: Grant) -> Lease:
 
     The caller must renew the lease within every `ttl` seconds. The `ttl` is at most one week.
     """
-    from quorate.core.coordination.leases import THING, TTL_MIN_S
-    from quorate.core.machine import commands, results
-
     if request.ttl > TTL_MAX_S:
         raise LimitExceeded("ttl must be at most one week")
     if request.ttl < TTL_MIN_S:
@@ -124,9 +121,6 @@ async def revoke(call: Call, request: OneLease) -> Revoked:
     An agent stops once it has lost its last owner, unless its `on_orphan` says otherwise. A lock
     passes on when its holder has stopped, or when the lease would have expired.
     """
-    from quorate.core.coordination.leases import THING
-    from quorate.core.machine import commands, results
-
     lease = lease_id(call, request.lease)
     command = commands.lease_revoke(lease, by_holder=False)
     result = await propose(call, f"{THING}\0{lease}", command)

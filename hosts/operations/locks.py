@@ -5,6 +5,7 @@ state for them, so each request can go to another host.
 """
 
 from typing import TYPE_CHECKING, Annotated, Any, Final
+lazy import asyncio
 
 from msgspec import UNSET, Struct
 
@@ -13,11 +14,23 @@ from quorate.hosts.operations.call import Call
 from quorate.hosts.operations.fields import LeaseId, Positive, Value
 from quorate.hosts.operations.leases import lease_id
 from quorate.hosts.operations.operation import Argument, Command, Operation, Transport
+lazy from quorate.core.coordination.background_release import is_withdrawn
+lazy from quorate.core.coordination.claims import HOLDER_BYTES_MAX
+lazy from quorate.core.coordination.elections import leader_of
+lazy from quorate.core.coordination.holders import holding, in_words
+lazy from quorate.core.group.wait_queue import ClaimId
+lazy from quorate.core.machine import argument_checks, commands, locks, results
+lazy from quorate.core.machine.records import LockRecord
+lazy from quorate.core.system.clock import countdown
+lazy from quorate.core.values import codec
+lazy from quorate.hosts.node.disk_space import compaction
+lazy from quorate.hosts.operations.idempotency import unless_finished
+lazy from quorate.hosts.settings.roles import demand
 
 if TYPE_CHECKING:
-    from quorate.core.group.wait_queue import ClaimId, Kind
+    from quorate.core.group.wait_queue import Kind
     from quorate.core.machine.commands import Command as LogCommand
-    from quorate.core.machine.records import ElectionRecord, LockRecord
+    from quorate.core.machine.records import ElectionRecord
 
 SECTION = "Keys, names and locks"
 LOCK, ELECTION = "/v1/locks/{name+}", "/v1/elections/{name+}"
@@ -65,10 +78,6 @@ class Holding(Granted):
 
 def _lease(call: Call, kind: Kind, request: Acquire | Release) -> int:
     """Return the request's lease, if the caller's role may use that lease and that name."""
-    from quorate.core.machine import argument_checks
-    from quorate.hosts.node.disk_space import compaction
-    from quorate.hosts.settings.roles import demand
-
     argument_checks.name(request.name)
     if kind == "election":
         argument_checks.election(request.name)
@@ -78,12 +87,6 @@ def _lease(call: Call, kind: Kind, request: Acquire | Release) -> int:
 
 
 async def _take(call: Call, kind: Kind, request: Acquire, value: bytes = b"") -> Granted:
-    from quorate.core.coordination.background_release import is_withdrawn
-    from quorate.core.coordination.claims import HOLDER_BYTES_MAX
-    from quorate.core.group.wait_queue import ClaimId
-    from quorate.core.machine import argument_checks, commands, locks, results
-    from quorate.core.system.clock import countdown
-
     group, name, lease = call.group, request.name, _lease(call, kind, request)
     argument_checks.text("holder", request.holder, HOLDER_BYTES_MAX)
     left = countdown(group.clock, call.timeout)
@@ -119,8 +122,6 @@ async def _take(call: Call, kind: Kind, request: Acquire, value: bytes = b"") ->
 
 
 async def _wait_granted(call: Call, claim: ClaimId, timeout_s: float) -> int:
-    import asyncio
-
     group = call.group
     what = f"{claim.kind} {claim.name!r}"
     try:
@@ -140,26 +141,17 @@ async def _wait_granted(call: Call, claim: ClaimId, timeout_s: float) -> int:
 
 
 def _held_text(call: Call, claim: ClaimId) -> str:
-    from quorate.core.coordination.holders import holding, in_words
-
     record = getattr(call.group.machine, claim.kind)(claim.name)
     return f"{claim.kind} {claim.name!r} is {in_words(list(holding(record).values()))}"
 
 
 def _release_command(claim: ClaimId, token: int = 0) -> LogCommand:
-    from quorate.core.machine import commands
-
     if claim.kind == "lock":
         return commands.lock_release(*claim[1:], token=token)
     return commands.election_resign(*claim[1:], term=token)
 
 
 async def _release(call: Call, kind: Kind, request: Release) -> ClaimReleased:
-    from quorate.core.group.wait_queue import ClaimId
-    from quorate.core.machine import locks, results
-    from quorate.core.machine.records import LockRecord
-    from quorate.hosts.operations.idempotency import unless_finished
-
     group, name, lease = call.group, request.name, _lease(call, kind, request)
 
     async def remove_claims(timeout: float) -> bool:
@@ -184,8 +176,6 @@ async def _release(call: Call, kind: Kind, request: Release) -> ClaimReleased:
 
 
 async def _read(call: Call, kind: Kind, name: str) -> LockRecord | ElectionRecord | None:
-    from quorate.core.machine import argument_checks
-
     argument_checks.name(name)
     machine = await call.group.read_point("linearizable", call.timeout)
     return getattr(machine, kind)(name)
@@ -198,9 +188,6 @@ async def current(call: Call, kind: Kind, name: str) -> Holding:
 
 def holding_of(kind: Kind, name: str, record: Any) -> Holding:
     """Describe the record of a lock or an election, which is None if nobody holds it."""
-    from quorate.core.coordination.elections import leader_of
-    from quorate.core.coordination.holders import holding
-
     holders = list(holding(record).values())
     value = leader_of(name, record).value if kind == "election" else UNSET
     return Holding(name, holders[0].token if holders else 0, [one.name for one in holders], value)
@@ -268,8 +255,6 @@ async def campaign(call: Call, request: Campaign) -> Granted:
 
     The request waits like `locks.acquire`. The fencing token is the leader's term.
     """
-    from quorate.core.values import codec
-
     value = b"" if request.value is None else codec.encode_value(request.value)
     return await _take(call, "election", request, value)
 

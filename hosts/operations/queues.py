@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Literal
+lazy import asyncio
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import asdict
@@ -34,6 +35,14 @@ from quorate.hosts.operations.formatting import agent_tables, tables
 from quorate.hosts.operations.idempotency import unless_finished
 from quorate.hosts.operations.operation import Argument, ClientCall, Command, Operation
 from quorate.hosts.operations.pagination import Page, cursor, first_of
+lazy from quorate.hosts.queues.job import existed_before_put, revision_of, unloaded_value
+lazy from quorate.hosts.queues.queue import (
+    declare_for_http,
+    hand_back_for_http,
+    purge_for_http,
+    retry_failed_for_http,
+    take_for_http,
+)
 
 if TYPE_CHECKING:
     from quorate.hosts.queues import job as handles
@@ -97,8 +106,6 @@ class Job(Struct):
 
 
 def _shown(job: handles.Job[Any]) -> Job:
-    from quorate.hosts.queues.job import unloaded_value
-
     status: Any = job.status
     value = unloaded_value(job) or job.value
     return Job(job.id, status, job.stage, job.token, job.attempts, job.errors, value, job.key)
@@ -112,7 +119,6 @@ async def _if_unchanged(
     call: Call, request: JobAtRevision, verb: str, change: Callable[..., Awaitable[None]]
 ) -> None:
     """Call a method of `Jobs` on the condition that the job has not changed."""
-    from quorate.hosts.queues.job import revision_of
 
     async def work(timeout: float) -> bool:
         # The command checks the revision again, atomically.
@@ -144,8 +150,6 @@ class StoredJob(Job):
 
 
 def _stored(job: handles.Job[Any]) -> StoredJob:
-    from quorate.hosts.queues.job import revision_of
-
     return StoredJob(**asdict(_shown(job)), revision=revision_of(job))
 
 
@@ -160,8 +164,6 @@ class Jobs(Page):
 
 
 def _listed(call: Call, request: ListJobs, job: handles.Job[Any]) -> ListedJob:
-    from quorate.hosts.queues.job import unloaded_value
-
     listed = ListedJob(**asdict(_stored(job)))
     group = call.group
     if unloaded_value(job):
@@ -341,8 +343,6 @@ async def set_options(call: Call, request: SetOptions) -> Named:
 
     An omitted option keeps its value.
     """
-    from quorate.hosts.queues.queue import declare_for_http
-
     await declare_for_http(call.host.queue(**asdict(request)), call.timeout)
     return Named(request.name)
 
@@ -388,8 +388,6 @@ async def purge(call: Call, request: PurgeJobs) -> Purged:
 
 
 async def _purge(call: Call, name: str, status: str, revision: int, *, delete: bool) -> int:
-    from quorate.hosts.queues.queue import purge_for_http
-
     queue = call.host.queue(name)
     work = partial(purge_for_http, queue, status, call.request_id, revision, delete=delete)
     return await unless_finished(call, f"queue.purge\0{name}\0{status}\0{delete}", work)
@@ -439,8 +437,6 @@ class PutResult(Id):
 
 def _existing(jobs: Iterable[handles.Job[Any]], values: Iterable[Value]) -> list[Job]:
     """Return the stored jobs that differ from a new one. A mere repeat gets the same response."""
-    from quorate.hosts.queues.job import existed_before_put
-
     return [
         _shown(job)
         for job, value in zip(jobs, values, strict=True)
@@ -556,8 +552,6 @@ async def retry_failed(call: Call, request: QueueAtRevision) -> RetriedJobs:
 
     The call is not atomic. After an error, repeat it to requeue the remaining jobs.
     """
-    from quorate.hosts.queues.queue import retry_failed_for_http
-
     work = partial(retry_failed_for_http, call.host.queue(request.name), request.revision or 0)
     return RetriedJobs(await unless_finished(call, f"queue.retry_failed\0{request.name}", work))
 
@@ -615,10 +609,6 @@ async def take(call: Call, request: TakeJob) -> Taken:
     none is ready by the deadline, or at once with `"wait": false`. With `confirm`, the attempt
     counts only after the first extension.
     """
-    import asyncio
-
-    from quorate.hosts.queues.queue import hand_back_for_http, take_for_http
-
     queue = call.host.queue(request.name)
     registry = call.host.survey.clients.over_http
     try:

@@ -21,6 +21,12 @@ from quorate.hosts.operations.formatting import tables
 from quorate.hosts.operations.leases import propose
 from quorate.hosts.operations.operation import Argument, Command, Operation
 from quorate.hosts.operations.pagination import Page, first_of
+lazy from quorate.core.coordination.holders import holding
+lazy from quorate.core.coordination.name_registry import SCOPE
+lazy from quorate.core.machine import commands, records, results
+lazy from quorate.core.machine.argument_checks import SHARDS_PREFIX
+lazy from quorate.core.machine.locks import ANY, decode_owner
+lazy from quorate.core.values import codec
 
 if TYPE_CHECKING:
     from quorate.core.coordination import name_registry
@@ -180,9 +186,6 @@ async def unregister(call: Call, request: Unregister) -> Unregistered:
 
     `removed` says whether it was registered.
     """
-    from quorate.core.coordination.name_registry import SCOPE
-    from quorate.core.machine import commands, results
-
     # `Registry.unregister` would stop this host from keeping the name, unlike any other host.
     command = commands.name_unregister(request.name, request.epoch)
     answer = await propose(call, SCOPE + request.name, command)
@@ -218,16 +221,12 @@ class Claim(Struct, kw_only=True):
 
 def _decoded(data: bytes) -> object:
     """Decode an owner or a value, or return its bytes if it is not an encoded value."""
-    from quorate.core.values import codec
-
     with suppress(QuorateError):
         return codec.decode_value(data)
     return data
 
 
 def _holders(record: LockRecord | ElectionRecord) -> list[str]:
-    from quorate.core.coordination.holders import holding
-
     return [one.name for one in holding(record).values()]
 
 
@@ -235,10 +234,6 @@ def _claimants(
     call: Call, request: ListClaims, record: LockRecord | ElectionRecord
 ) -> dict[str, Any]:
     """Return the field `claimants`, if it was requested."""
-    from quorate.core.coordination.holders import holding
-    from quorate.core.machine import records
-    from quorate.core.machine.locks import ANY, decode_owner
-
     if not request.claimants:
         return {}
 
@@ -336,8 +331,6 @@ async def list_elections(call: Call, request: ListClaims) -> dict[str, Any]:
     These are the elections of applications, not those of Raft, singletons or shards. The list is
     this host's copy, which may be stale.
     """
-    from quorate.core.machine.argument_checks import SHARDS_PREFIX
-
     read = partial(call.group.machine.elections, limit=request.limit + 1)
     found = [one for one in read(request.prefix, after=request.after) if one.name < SHARDS_PREFIX]
     found += read(request.prefix, after=max(request.after, f"{SHARDS_PREFIX}\U0010ffff"))

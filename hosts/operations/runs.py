@@ -34,6 +34,11 @@ from quorate.hosts.operations.idempotency import unless_finished
 from quorate.hosts.operations.operation import EVENTS, Argument, ClientCall, Command, Operation
 from quorate.hosts.operations.pagination import Page, budget, cursor, first_of
 from quorate.hosts.settings.path_arguments import path_string
+lazy from quorate.hosts.runs.listing import describe_all
+lazy from quorate.hosts.runs.run import require_etag, service_of
+lazy from quorate.hosts.runs.run_handle_service import refresh_positions
+lazy from quorate.hosts.runs.runs import read_page
+lazy from quorate.hosts.runs.watch import find_run
 
 if TYPE_CHECKING:
     from quorate.hosts.runs import run as handles
@@ -94,8 +99,6 @@ class Run(Struct):
 
 async def find(call: Call, request: OneRun) -> handles.Run[Any]:
     """Return the run's current state, by a linearizable read. Raises `NotFound`."""
-    from quorate.hosts.runs.watch import find_run
-
     run = call.host.runs.get(request.id)
     await call.group.read_point("linearizable", call.timeout)
     find_run(call.group, request.id)
@@ -224,9 +227,6 @@ async def list_runs(call: Call, request: ListRuns) -> dict[str, Any]:
 
     [Runs](runs.md) are durable workflows. Use the same `order` for every page.
     """
-    from quorate.hosts.runs.listing import describe_all
-    from quorate.hosts.runs.runs import read_page
-
     limit = request.limit
     while True:
         found = await read_page(call.host.runs, **asdict(replace(request, limit=limit)))
@@ -309,9 +309,6 @@ async def get(call: Call, request: OneRun) -> dict[str, Any]:
     The result is in `answer` once the status is `done`. `not_undone` lists the steps that were not
     undone, and `suspended` says why the current code cannot replay the run.
     """
-    from quorate.hosts.runs.run import service_of
-    from quorate.hosts.runs.run_handle_service import refresh_positions
-
     run = await find(call, request)
     await refresh_positions(call.group, [service_of(run)])
     return await described(run)
@@ -489,8 +486,6 @@ async def cancel(call: Call, request: RunWithEtag) -> CancelledRun:
 
     If the run has already ended, `already_ended` is true and only its failed undos are retried.
     """
-    from quorate.hosts.runs.run import require_etag
-
     run, once = await find(call, request), call.group.once
     ended = run.status in ("done", "failed", "cancelled")
     if call.request_id is not None:  # A repeated request gets the first response.
@@ -520,8 +515,6 @@ async def retry(call: Call, request: RetryRun) -> Id:
     A failed, cancelled or suspended run repeats the step that failed and those that were undone.
     Returns 409 if the run is running or done.
     """
-    from quorate.hosts.runs.run import require_etag
-
     await require_etag(await find(call, request), request.etag).retry(request.step, **call.change)
     return Id(request.id)
 

@@ -12,6 +12,11 @@ from quorate.hosts.operations.fields import LeaseId, PageRequest
 from quorate.hosts.operations.formatting import tables
 from quorate.hosts.operations.operation import Argument, Command, Operation
 from quorate.hosts.operations.pagination import Page, first_of
+lazy from quorate.core.machine.argument_checks import SHARD_SEPARATOR, SHARDS_PREFIX
+lazy from quorate.core.machine.limits import SHARDS_MAX
+lazy from quorate.core.machine.locks import decode_owner
+lazy from quorate.core.machine.shards import members_key
+lazy from quorate.core.values import codec
 
 if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine
@@ -37,11 +42,6 @@ class ShardGroups(Page):
 
 
 def _groups(machine: Machine, after: str) -> Iterator[dict[str, Any]]:
-    from quorate.core.machine.argument_checks import SHARD_SEPARATOR, SHARDS_PREFIX
-    from quorate.core.machine.limits import SHARDS_MAX
-    from quorate.core.machine.shards import members_key
-    from quorate.core.values import codec
-
     def end_of(name: str) -> str:
         return f"{members_key(name)}:"  # a colon follows the digits of all shards
 
@@ -58,9 +58,6 @@ def _groups(machine: Machine, after: str) -> Iterator[dict[str, Any]]:
 
 
 def _members(records: list[ElectionRecord]) -> list[dict[str, Any]]:
-    from quorate.core.machine.argument_checks import SHARD_SEPARATOR
-    from quorate.core.machine.locks import decode_owner
-
     members: dict[int, dict[str, Any]] = {}
     for record in records:
         for lease, owner, _ in ((record.lease, record.owner, b""), *record.candidates):

@@ -6,6 +6,7 @@ session by sending the session token of a response with its next request.
 
 from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
+lazy import base64
 
 from msgspec import UNSET, Struct, UnsetType
 
@@ -30,6 +31,10 @@ from quorate.hosts.operations.formatting import store_tables, tables
 from quorate.hosts.operations.formatting.escaping import line
 from quorate.hosts.operations.operation import Argument, ClientCall, Command, Operation
 from quorate.hosts.operations.pagination import LIST_BYTES_MAX, Page, first_of, fitting
+lazy from quorate.consistency.guarantees.levels import bounded
+lazy from quorate.consistency.store.system_stores import refuse_internal_store
+lazy from quorate.core.calls.pagination import PageBudget
+lazy from quorate.hosts.node.health.readiness import not_ready_reason
 
 if TYPE_CHECKING:
     from quorate.consistency.guarantees.session import Session
@@ -73,14 +78,10 @@ class Version(Struct):
 
 def text_of(data: bytes) -> str:
     """Encode bytes for a header or a query string."""
-    import base64
-
     return base64.urlsafe_b64encode(data).decode("ascii")
 
 
 def _bytes_of(text: str, what: str) -> bytes:
-    import base64
-
     try:
         return base64.urlsafe_b64decode(text.encode("ascii"))
     except ValueError as error:
@@ -93,8 +94,6 @@ def _existing(host: Host, name: str, consistency: str | None = None) -> handles.
         not stores.is_open
         or stores.parts.plane.catalog.storage_name(name) not in stores.replica.stores()
     ):
-        from quorate.hosts.node.health.readiness import not_ready_reason
-
         if reason := not_ready_reason(host.status()):  # the store may be in entries that it lacks
             raise NotCommitted(f"this host cannot tell yet whether store {name!r} exists: {reason}")
         raise NotFound(
@@ -107,8 +106,6 @@ def _store(
     call: Call, request: OneStore | WriteKey, consistency: str | None = None
 ) -> handles.Store:
     """Return an existing store, refusing quorate's internal ones."""
-    from quorate.consistency.store.system_stores import refuse_internal_store
-
     refuse_internal_store(request.store)
     return _existing(call.host, request.store, consistency)
 
@@ -326,8 +323,6 @@ async def get(call: Call, request: GetKey) -> dict[str, Any]:
     Pass either `level` or `staleness_ms`. Concurrent values are in `siblings`. Returns 404 if the
     store or the key does not exist.
     """
-    from quorate.consistency.guarantees.levels import bounded
-
     level: Any = request.level
     if request.staleness_ms is not None:
         if level is not None:
@@ -566,8 +561,6 @@ async def list_conflicts(call: Call, request: ListConflicts) -> dict[str, Any]:
 
     Each has the winning value and up to 64 losers. Pass `next` as `after` to continue.
     """
-    from quorate.core.calls.pagination import PageBudget
-
     after = _bytes_of(request.after, "after")
     found = list[dict[str, Any]]()
     budget = PageBudget(request.limit + 1, LIST_BYTES_MAX)

@@ -7,12 +7,10 @@ A resource is a module of this package. Its operations are its module attributes
 from functools import cache
 from importlib import import_module
 from types import ModuleType
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from quorate.core.errors import UsageError
-
-if TYPE_CHECKING:
-    from quorate.hosts.operations.operation import ClientCall, Operation
+lazy from quorate.hosts.operations.operation import ClientCall, Operation  # loads msgspec
 
 WIRE_PREFIX: Final = "api."
 """A client calls an operation under its name with this prefix."""
@@ -83,8 +81,6 @@ def module_of(resource: str) -> ModuleType:
 @cache
 def operations_of(resource: str) -> tuple[Operation, ...]:
     """Return the operations of one resource, in the order of their declaration."""
-    from quorate.hosts.operations.operation import Operation  # Only some commands need msgspec.
-
     found = tuple(one for one in vars(module_of(resource)).values() if isinstance(one, Operation))
     for one in found:
         one.tag = one.tag or resource
@@ -111,8 +107,6 @@ def callable_by_name(name: str) -> Operation:
 
 def client_calls() -> dict[str, ClientCall]:
     """Return all positional client calls by name, each with its handler filled in."""
-    from quorate.hosts.operations.operation import ClientCall
-
     derived: dict[str, ClientCall] = {}
     declared: dict[str, ClientCall] = {}
     for resource in RESOURCES:

@@ -7,6 +7,7 @@ through any host.
 from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
+lazy import asyncio
 
 from msgspec import Meta, Struct
 from msgspec.structs import asdict
@@ -36,9 +37,15 @@ from quorate.hosts.operations.formatting.escaping import line
 from quorate.hosts.operations.idempotency import unless_finished
 from quorate.hosts.operations.operation import EVENTS, Argument, ClientCall, Command, Operation
 from quorate.hosts.operations.pagination import Page, first_of
+lazy from quorate.core.calls.retry import Retry
+lazy from quorate.hosts.topics import attempts as claims
+lazy from quorate.hosts.topics import dead_letters as letters
+lazy from quorate.hosts.topics import remote_groups
+lazy from quorate.hosts.topics import watch as watching
+lazy from quorate.hosts.topics.rows import decode_row, topics_of
+lazy from quorate.hosts.topics.stateless_workers import take_of
 
 if TYPE_CHECKING:
-    from quorate.hosts.topics import dead_letters as letters
     from quorate.hosts.topics import stateless_workers
     from quorate.hosts.topics.remote_groups import State
 
@@ -86,10 +93,6 @@ async def list_topics(call: Call, request: PageRequest) -> Object:
 
     The response has only their names.
     """
-    import asyncio
-
-    from quorate.hosts.topics.rows import topics_of
-
     group = call.group
     names = list[str]()
     await group.read_point("linearizable", call.timeout)
@@ -337,11 +340,6 @@ async def take(call: Call, request: TakeMessage) -> Object:
     Acknowledge or extend the message with its `token` within `ttl` seconds (30 by default).
     `message` and `token` are null if none arrives by the deadline.
     """
-    from quorate.core.calls.retry import Retry
-    from quorate.hosts.topics import attempts as claims
-    from quorate.hosts.topics import remote_groups
-    from quorate.hosts.topics import watch as watching
-
     delay = claims.RETRY.delay if request.delay is None else request.delay
     retry = Retry(request.tries or claims.RETRY.tries, delay=delay, delay_max=request.delay_max)
     which = remote_groups.ConsumerGroupId(request.name, request.group, request.pattern)
@@ -372,8 +370,6 @@ class Cursor(Struct):
 
 
 def _held(request: HeldMessage) -> stateless_workers.Take:
-    from quorate.hosts.topics.stateless_workers import take_of
-
     return take_of(request.name, request.token)
 
 
@@ -494,8 +490,6 @@ class FailedMessages(Page):
 
 
 def _letter(letter: letters.FailedMessage) -> Object:
-    from quorate.hosts.topics.rows import decode_row
-
     fields = dict(vars(letter))
     row = decode_row(fields.pop("encoded"))
     value = None
@@ -529,8 +523,6 @@ async def dead_letters(call: Call, request: ListFailedMessages) -> Object:
 
     Each has its value, its number of attempts, and the error in `why`.
     """
-    from quorate.hosts.topics import dead_letters as letters
-
     read = call.host.topic(request.name)._dead_page  # pyright: ignore[reportPrivateUsage]
     page, more = await read(request.group, request.after, call.timeout)
     found = (_letter(letters.FailedMessage(*fields)) for fields in page)

@@ -1,7 +1,7 @@
 """Transactions as JSON, which this module translates for `KV.txn`."""
 
 import operator
-from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Struct, UnsetType, convert, field
 
@@ -12,9 +12,8 @@ from quorate.hosts.operations.fields import LeaseId, Positive, Seconds, Value, p
 from quorate.hosts.operations.formatting.escaping import json_text
 from quorate.hosts.operations.kv import Record, shown
 from quorate.hosts.operations.operation import Command, Operation
-
-if TYPE_CHECKING:
-    from quorate.core.coordination import txn
+lazy from quorate.core.coordination import txn
+lazy from quorate.core.coordination.txn import Else, If, Then
 
 SECTION = "Keys, names and locks"
 OPERATORS: Final = {"==": operator.eq, "!=": operator.ne, "<": operator.lt, ">": operator.gt}
@@ -58,14 +57,10 @@ class TransactionResult(Struct):
 
 
 def _comparison(given: Comparison) -> txn.Compare:
-    from quorate.core.coordination import txn
-
     return OPERATORS[given.operator](getattr(txn, given.target)(given.key), given.operand)
 
 
 def _step(step: TxnStep) -> txn.Operation:
-    from quorate.core.coordination import txn
-
     options = plain(step)
     op = options.pop("op")
     key = options.pop("key")
@@ -106,8 +101,6 @@ async def run(call: Call, request: Transaction) -> TransactionResult:
     The steps of `then` run if all comparisons of `if` hold, and otherwise those of `else`. The
     status is 200 for either [branch](key-value-store.md#transactions), so read `succeeded`.
     """
-    from quorate.core.coordination.txn import Else, If, Then
-
     then, otherwise = (convert(steps, list[TxnStep]) for steps in (request.then, request.else_))
     conditions = If(*map(_comparison, convert(request.if_, list[Comparison])))
     branches = Then(*map(_step, then)), Else(*map(_step, otherwise))

@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Generator
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, Self, Unpack
+from typing import Any, NamedTuple, Self, Unpack
 
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import JobFailed, UsageError
@@ -16,12 +16,10 @@ from quorate.core.values.value_checks import zero_if_passed
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, describe_large, encoded
-
-if TYPE_CHECKING:
-    from quorate.core.group.transport import GroupTransport
-    from quorate.core.machine.jobs.job_rows import Verb
-    from quorate.hosts.queues.job_service import Jobs
-    from quorate.hosts.queues.worker_messages import View
+lazy from quorate.core.group.transport import GroupTransport
+lazy from quorate.core.machine.jobs.job_rows import Verb
+lazy from quorate.hosts.queues.job_service import Jobs
+lazy from quorate.hosts.queues.worker_messages import View
 
 
 class QueueRef(NamedTuple):

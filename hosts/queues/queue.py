@@ -5,11 +5,12 @@ makes it the input of the next.
 """
 
 import asyncio
+import builtins
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final, Literal, TypedDict, Unpack
+from typing import Any, Final, Literal, TypedDict, Unpack
 
 from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.calls.background_calls import call_context, wait_for_earlier_turns
@@ -65,11 +66,9 @@ from quorate.hosts.queues.worker_messages import (
     encode_options,
 )
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
-
-if TYPE_CHECKING:
-    from quorate.core.group.transport import GroupTransport
-    from quorate.hosts.agents.model.turn import Turn
-    from quorate.hosts.queues.job_service import Jobs
+lazy from quorate.core.group.transport import GroupTransport
+lazy from quorate.hosts.agents.model.turn import Turn
+lazy from quorate.hosts.queues.job_service import Jobs
 
 TAKE_TTL_S: Final = 30.0
 WORK_TTL_S: Final = 10.0
@@ -265,7 +264,7 @@ class Queue[V = Any]:
             raise
 
     async def _stored(
-        self, values: list[bytes], options: PutOptions, change: WriteKeywords
+        self, values: builtins.list[bytes], options: PutOptions, change: WriteKeywords
     ) -> Sequence[bytes]:
         """Upload the large values of a put, and wait for those of earlier puts."""
         flow = (JOBS_PUT, self.name)
@@ -352,7 +351,7 @@ class Queue[V = Any]:
         return jobs or await put(change)
 
     async def _put_many(
-        self, values: list[bytes], options: PutOptions, change: WriteKeywords
+        self, values: builtins.list[bytes], options: PutOptions, change: WriteKeywords
     ) -> Sequence[Job[V]]:
         refuse_if_replaced()
         options = self._with_fingerprint(values, options, change)

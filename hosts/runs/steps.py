@@ -10,7 +10,6 @@ from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from types import CodeType, EllipsisType
 from typing import (
-    TYPE_CHECKING,
     Any,
     NamedTuple,
     NoReturn,
@@ -23,10 +22,8 @@ from quorate.core.calls.retry import Retry, retry_of
 from quorate.core.errors import UsageError
 from quorate.core.values.typed import check_type
 from quorate.core.values.value_checks import zero_if_passed
-
-if TYPE_CHECKING:
-    from quorate.hosts.agents.model.hooks import OnCancel
-    from quorate.hosts.runs.output import EventChannel
+lazy from quorate.hosts.agents.model.hooks import OnCancel
+lazy from quorate.hosts.runs.output import EventChannel
 
 
 class StepCall(NamedTuple):

@@ -8,7 +8,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, NamedTuple, Self
+from typing import Any, NamedTuple, Self
 
 from quorate.core.errors import (
     NotFound,
@@ -45,11 +45,9 @@ from quorate.hosts.runs.rows import (
 from quorate.hosts.runs.step_gate import waiting_for
 from quorate.hosts.runs.steps import is_in_run
 from quorate.hosts.user_code.value_validation import loaded
-
-if TYPE_CHECKING:
-    from quorate.core.group.group import Group
-    from quorate.core.group.subscriptions import Subscription
-    from quorate.core.machine.records import KvRecord
+lazy from quorate.core.group.group import Group
+lazy from quorate.core.group.subscriptions import Subscription
+lazy from quorate.core.machine.records import KvRecord
 
 AGAIN_S = 0.1
 

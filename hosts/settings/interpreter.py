@@ -1,14 +1,30 @@
-"""Tunes the interpreter for a process that runs only a host (`tune_interpreter=True`).
+"""Tunes the interpreter for a process that runs only a command or a host (`tune_interpreter=True`).
 
 No other code in a host changes process-wide interpreter settings.
 """
 
 import gc
 import sys
+from collections.abc import Generator
+from contextlib import contextmanager
 
 SWITCH_INTERVAL_S = 0.0005
 COLLECTOR_THRESHOLDS = (50_000, 20, 50)
 """Allocations before a young collection, then collections before each older generation's."""
+
+
+@contextmanager
+def collector_paused() -> Generator[None]:
+    """Load a command's modules without garbage collection, and exempt them from later collections.
+
+    Collections during the imports and at exit would take a fifth of a short command.
+    """
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def tune_interpreter() -> None:

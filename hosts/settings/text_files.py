@@ -6,6 +6,7 @@ An error never shows a file's contents, which may include a secret.
 import io
 import re
 from typing import TYPE_CHECKING, Any, Final
+lazy import tomllib  # Commands that only decode their input start faster without it.
 
 from quorate.core.errors import ConfigError
 
@@ -53,8 +54,6 @@ def not_utf8(what: str) -> ConfigError:
 
 def read_toml(path: str | Path) -> tuple[dict[str, Any], list[str]]:
     """Return a TOML file's values, and the names in its table headers. Raises `ConfigError`."""
-    import tomllib  # Commands that only decode their input start faster without it.
-
     what = f"the settings file {path}"
     text = decode_text(read_bytes(path, what), what)
     try:

@@ -20,8 +20,9 @@ import quorate.hosts.client.client as connected
 from quorate.core.errors import Stopped, UsageError
 from quorate.core.system import platform
 from quorate.hosts.sync.bridge import Bridge
-from quorate.hosts.sync.threads import uses_eventlet, uses_gevent
+from quorate.hosts.sync.threads import uses_eventlet, uses_gevent, wait_for_leaving_threads
 from quorate.hosts.sync.wrappers import Handle, methods_of
+lazy from quorate.hosts.node import host  # a client must not load the Raft engine
 
 _made: WeakSet[Client] = WeakSet()
 _running: set[Client] = set()
@@ -178,8 +179,6 @@ class Host(Client):
     """
 
     def __init__(self, host_id: str, *, data: str | Path, **settings: Any) -> None:
-        from quorate.hosts.node import host  # a client must not load the Raft engine
-
         super().__init__(partial(host.Host, host_id, data=data, **settings))
 
     @classmethod
@@ -199,8 +198,6 @@ class Host(Client):
             ConfigError: The ID or a setting is invalid.
             WrongDataFolder: The folder is in use.
         """
-        from quorate.hosts.node import host
-
         return cls(host.Host.open(data, host_id=host_id, **settings).id, data=data, **settings)
 
     def kill(self) -> None:
@@ -243,6 +240,9 @@ def connect(*args: Any, **kwargs: Any) -> Client:
         ConfigError: An argument is invalid.
     """
     return Client(partial(connected.connect, *args, **kwargs))
+
+
+atexit.register(wait_for_leaving_threads)  # before `stop_all`, and therefore called after it
 
 
 @atexit.register

@@ -8,7 +8,6 @@ threads. There the loop is a greenlet, which hides the loop from the others whil
 """
 
 import asyncio
-import atexit
 import os
 import selectors
 import sys
@@ -196,8 +195,7 @@ def _in_os_thread[T](call: Callable[[], T]) -> Future[T]:
     return work
 
 
-@atexit.register  # before `client_and_host.stop_all`, and therefore called after it
-def _wait_for_leaving_threads() -> None:
+def wait_for_leaving_threads() -> None:
     """greenlet crashes if it cleans up after a thread while the process exits."""
     until = time.monotonic() + LEAVE_S
     while any(map(thread_exists, _leaving.copy())) and time.monotonic() < until:

@@ -25,6 +25,7 @@ from quorate.core.system.tasks import shield, time_limit
 from quorate.hosts.queues import sigterm
 from quorate.hosts.sync.bridge import Block, Bridge
 from quorate.hosts.sync.wrapping_rules import TAKE_WORK, in_threads, is_facade, own_bases
+lazy from quorate.hosts.agents.messaging.proxy import knows  # loaded with the first proxy
 
 Again = Callable[[], "Handle"]
 DRAINED = ("work", "take", "singleton", "shards")
@@ -120,8 +121,6 @@ def unwrap(handle: Any) -> tuple[Bridge, Any]:
 
 
 def _knows(facade: Any, name: str) -> bool:
-    from quorate.hosts.agents.messaging.proxy import knows  # loaded with the first proxy
-
     return knows(facade, name)
 
 

@@ -21,6 +21,7 @@ from quorate.core.values import typed
 from quorate.hosts.agents.model.topic_messages import Message, check_word, value_type_of
 from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.dead_letters import FailedMessage
+from quorate.hosts.topics.dead_letters import Page as LetterPage
 from quorate.hosts.topics.members import Member
 from quorate.hosts.topics.publisher import draft_of
 from quorate.hosts.topics.remote_groups import ConsumerGroupId
@@ -191,7 +192,7 @@ class Topic[T]:
             found += [FailedMessage(*fields) for fields in page]
         return found
 
-    async def _dead_page(self, group: str, after: str, timeout: float | None) -> dead_letters.Page:
+    async def _dead_page(self, group: str, after: str, timeout: float | None) -> LetterPage:
         return await self._service.dead_letters(self._ref, timeout, group, after)
 
     async def retry(self, id: str, *, timeout: float | None = None) -> bool:

@@ -13,6 +13,7 @@ from quorate.core.machine.patterns import Pattern
 from quorate.core.system.clock import countdown
 from quorate.hosts.agents.model.topic_messages import check_word
 from quorate.hosts.topics import dead_letters, rows
+from quorate.hosts.topics.dead_letters import Page as LetterPage
 from quorate.hosts.topics.declarations import read_handler
 from quorate.hosts.topics.members import Member
 from quorate.hosts.topics.message_index import CHECK_ENTRIES
@@ -122,7 +123,7 @@ class TopicService:
 
     async def dead_letters(
         self, topic: TopicRef, timeout: float | None, group: str, after: str
-    ) -> dead_letters.Page:
+    ) -> LetterPage:
         """Return the page of dead letters that follows the ID `after`."""
         group = group and check_word(group, "group")
         self._use(topic)

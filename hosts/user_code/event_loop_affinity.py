@@ -25,6 +25,7 @@ from types import (
 )
 from typing import Any, Final, cast
 
+from quorate.core.system.lazy_imports import loaded_value
 from quorate.core.values.typed.type_hints import closure_of
 
 log = logging.getLogger("quorate")
@@ -179,6 +180,7 @@ def _refuses_threads(database: Any) -> bool:
 
 def _unless_safe(name: str, value: object, uses: frozenset[str]) -> object:
     """Return `value`, or None for an asyncio object of which only safe attributes are read."""
+    value = loaded_value(value)
     unsafe = _UNSAFE_METHODS.get(type(value)) if type(type(value)) is type else None
     return None if unsafe and uses.isdisjoint(f"{name}.{use}" for use in ("", *unsafe)) else value
 

@@ -8,6 +8,7 @@ import re
 from datetime import datetime, time, timezone, tzinfo
 from functools import lru_cache
 from typing import Any, Final
+lazy from zoneinfo import ZoneInfo  # slow to import
 
 from quorate.core.values.value_checks import (
     zone_name,
@@ -42,8 +43,6 @@ def split_zone(text: str) -> tuple[str, str]:
 
 @lru_cache(maxsize=1024)
 def _zone(digits: str) -> tzinfo | None:
-    from zoneinfo import ZoneInfo  # slow to import
-
     name = "".join(chr(_SPACE + int(digits[at : at + 2])) for at in range(0, len(digits), 2))
     try:
         return ZoneInfo(name)

@@ -248,6 +248,9 @@ def link_to(address: Address) -> Link:
     return _links[key]
 
 
+_ = Client  # loads `quorate.sync` now, even if all imports are lazy
+
+
 @atexit.register  # after `quorate.sync` registered its own, and therefore called before it
 def _drain_links() -> None:
     for link in list(_links.values()):

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Generator
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from quorate.consistency.guarantees.levels import PlainLevel
 from quorate.core.calls.background_calls import call_context
@@ -15,13 +15,11 @@ from quorate.hosts.agents.messaging.options import RESEND_REFUSALS, with_options
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.agents.model.durable import PROXY_METHOD, manner_of
 from quorate.hosts.agents.model.message import DEGRADED
-
-if TYPE_CHECKING:
-    from quorate.core.calls.retry import Retry
-    from quorate.hosts.agents.messaging.ask_retry import AskHandle
-    from quorate.hosts.agents.messaging.calls import Calls
-    from quorate.hosts.agents.model.classes import Method
-    from quorate.hosts.agents.model.hooks import Delivery, OnCancel, Priority
+lazy from quorate.core.calls.retry import Retry
+lazy from quorate.hosts.agents.messaging.ask_retry import AskHandle
+lazy from quorate.hosts.agents.messaging.calls import Calls
+lazy from quorate.hosts.agents.model.classes import Method
+lazy from quorate.hosts.agents.model.hooks import Delivery, OnCancel, Priority
 
 
 class Pending:

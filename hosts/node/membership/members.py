@@ -5,6 +5,7 @@ change that may or may not have happened raises `OutcomeUnknown`.
 """
 
 import asyncio
+import builtins
 import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -89,7 +90,7 @@ class Members(PublicApi):
         self._group.requests.handle(CHECK_REMOVAL, self._on_check_removal)
         self._group.requests.handle(TRANSFER, self._on_transfer)
 
-    def list(self) -> list[Member]:
+    def list(self) -> builtins.list[Member]:
         """List the members, without contacting other hosts.
 
         Returns:
@@ -299,7 +300,7 @@ class Members(PublicApi):
         except OutcomeUnknown as error:
             raise NotCommitted(f"host {host_id!r} was not removed: {error}") from error
 
-    async def _was(self, host_id: str, request_id: str | None, left_s: float) -> list[str]:
+    async def _was(self, host_id: str, request_id: str | None, left_s: float) -> builtins.list[str]:
         """Return [folder ID] of the member at the request's first attempt. Raises `NotFound`."""
         present = self.get(host_id)
         was = None if present is None else [present.folder]
@@ -557,7 +558,7 @@ class Members(PublicApi):
 
     # --- handlers on the leader -------------------------------------------------------------------
 
-    def _on_change(self, peer: str, args: list[Any], reply: Reply) -> None:
+    def _on_change(self, peer: str, args: builtins.list[Any], reply: Reply) -> None:
         kind, host_id, address, role, *force = args
         if kind in ("add", "readdress"):
             check_dialled(str(address))
@@ -584,11 +585,11 @@ class Members(PublicApi):
 
         self._runtime.raft.change_members(change, done)
 
-    def _on_check_removal(self, peer: str, args: list[Any], reply: Reply) -> None:
+    def _on_check_removal(self, peer: str, args: builtins.list[Any], reply: Reply) -> None:
         change = Change("remove", str(args[0]), dry_run=True)
         self._runtime.raft.change_members(change, partial(_answer, reply))
 
-    def _on_transfer(self, peer: str, args: list[Any], reply: Reply) -> None:
+    def _on_transfer(self, peer: str, args: builtins.list[Any], reply: Reply) -> None:
         (target,) = args
         self._runtime.raft.transfer(target, partial(_answer, reply))
 

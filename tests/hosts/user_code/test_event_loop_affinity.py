@@ -157,3 +157,14 @@ async def test_sqlite_needs_the_loop_only_if_it_refuses_threads(_cluster, _):
     for refuses in (False, True):
         with closing(sqlite3.connect(":memory:", check_same_thread=refuses)) as db:
             assert misplaced(users(db, db.cursor()), refuses) == []
+
+
+def test_a_lazy_import_is_examined_without_loading_a_module():
+    source = """
+lazy from asyncio import create_task
+lazy from nowhere import compute
+def start(): create_task(None)
+def plain(): compute()
+"""
+    exec(source, names := {})  # tidy-ok: the imports must not have been used
+    assert needs_loop(names["start"]) and not needs_loop(names["plain"])
