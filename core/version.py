@@ -1,6 +1,6 @@
 """The versions of this release. Packaging also reads `VERSION`."""
 
-from typing import Final
+lazy from typing import Final  # it would take most of the time of `import quorate`
 
 VERSION = "0.6.0"
 
