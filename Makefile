@@ -15,10 +15,10 @@ unexport PYTHONDONTWRITEBYTECODE
 
 LAYERS := core hosts consistency chaos bench
 SLOWEST := --durations 30
-OMIT :=
+FOLDER := tests
 CODE := $(LAYERS) examples tests docs/tools README.md $(wildcard quorate/*.py quorate/*.pyi)
 
-.PHONY: help setup demo docs screenshot test test-quick test-rest promtool cpu-times test-python test-frameworks test-live test-computed check check-types check-darwin check-rules soak soak-tests soak-matrix soak-load bench bench-guard stub reference lock clean
+.PHONY: help setup demo docs screenshot test test-rest test-heavy tools test-python test-frameworks test-groups test-timed test-untimed test-live test-computed check check-types check-darwin check-rules soak soak-tests soak-matrix soak-load bench bench-guard stub reference lock clean
 .DEFAULT_GOAL := help
 
 help: ## list the targets
@@ -41,27 +41,25 @@ $(READY): $(LOCK) pyproject.toml
 demo: $(READY) ## start three hosts, kill the leader under load, and verify that no write is lost
 	$(PY) -m quorate demo
 
+# `make check` runs tests/tidy.
 test: $(READY) ## test every layer in five minutes, with real sockets and kill -9
-	$(PYTEST) -n 2 --dist loadfile -m "quick and not computed"
-	$(PYTEST) -n 2 --dist worksteal -m "quick and computed"
+	$(PYTEST) -n 2 --dist loadfile -m "quick and not computed and not heavy"
+	$(PYTEST) -n 2 --dist worksteal --ignore tests/tidy -m "quick and computed and not heavy"
 
-test-quick: test
+test-rest: tools ## run the other tests of CI, including kill -9 under load and chaos runs (needs Go)
+	@$(MAKE) --no-print-directory test-groups ONLY="not quick and not heavy"
 
-test-rest: $(READY) promtool ## run the other tests, including kill -9 under load and chaos runs (needs Go)
+test-heavy: tools ## run further seeds, sizes and combinations; FOLDER=tests/hosts/runs limits them
+	@$(MAKE) --no-print-directory test-groups ONLY=heavy
+
+# Debian's package is only unpacked, so no service starts.
+tools: $(READY) ## install Toxiproxy and promtool for the tests (other targets do this automatically)
 	$(PY) -m quorate chaos install-toxiproxy
-	$(PYTEST) -m "timed and not quick"
-	@$(MAKE) --no-print-directory -j2 test-live test-computed OMIT=quick
-
-# conda-forge's prometheus has only the server. The package is unpacked, so no service starts.
-promtool: ## unpack promtool from Debian's package, for the tests of the alerts
 	@command -v promtool >/dev/null || [ -x build/promtool/promtool ] || ( \
 		mkdir -p build/promtool && cd build/promtool \
 		&& { apt-get -qq download prometheus || { apt-get -qq update && apt-get -qq download prometheus; }; } \
 		&& dpkg --fsys-tarfile prometheus_*.deb | tar -x --strip-components=3 ./usr/bin/promtool \
-	) || echo "promtool could not be installed, so the tests of the alerts are skipped"
-
-cpu-times: $(READY) ## measure the tests again, so that `make test` omits the expensive ones
-	$(MAKE) --no-print-directory check-rules test test-rest PYTEST="$(PYTEST) --record-cpu-times"
+	) || echo "promtool could not be installed, and the tests of the alerts need it"
 
 # Each Python version gets its own environment, such as .venv-3.16, so .venv is left as it is.
 PYTHON_VENV = .venv-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.version_info[:2])')
@@ -71,13 +69,25 @@ test-python: ## run the whole suite on another Python: make test-python PYTHON=/
 test-frameworks: $(READY) ## download the tests of Celery and LangGraph, and run them on quorate (needs redis-server)
 	$(PY) -m tests.suites
 
-test-live: $(READY)
-	$(PYTEST) -m "sockets$(if $(OMIT), and not $(OMIT))"; sockets=$$?; \
-	$(PYTEST) -n 3 --dist loadgroup -m "processes$(if $(OMIT), and not $(OMIT))" $(SLOWEST) && exit $$sockets
+# Runs the cases of a group that match ONLY. A folder may have none, and pytest then exits with 5.
+run_group = $(PYTEST) $(FOLDER) -m "$1$(if $(ONLY), and $(ONLY))" $2 || test $$? = 5
 
-# `make check` runs tests/tidy.
-test-computed: $(READY)
-	nice -n 19 $(PYTEST) -n 2 --dist worksteal --ignore tests/tidy -m "computed$(if $(OMIT), and not $(OMIT))" $(SLOWEST)
+# Every group runs, also after a failure in another.
+test-groups:
+	@$(MAKE) --no-print-directory -k test-timed test-untimed
+
+test-timed:
+	$(call run_group,timed)
+
+test-untimed:
+	@$(MAKE) --no-print-directory -j2 test-live test-computed
+
+test-live:
+	$(call run_group,sockets); sockets=$$?; \
+	{ $(call run_group,processes,-n 3 --dist loadgroup $(SLOWEST)); } && exit $$sockets
+
+test-computed:
+	nice -n 19 $(call run_group,computed,-n 2 --dist worksteal --ignore tests/tidy $(SLOWEST))
 
 check: $(READY) ## lint, format, strict types, layer rules, the documentation site
 	$(PY) -m ruff check $(CODE)
@@ -105,11 +115,8 @@ screenshot: $(READY) ## regenerate the dashboard picture in the README (needs Ch
 
 soak: soak-tests soak-matrix soak-load ## run the next three targets, which takes hours
 
-soak-tests: $(READY) promtool ## all tests, with tests/slow.txt, 500 kill -9 crashes, more seeds and crash images
-	$(PY) -m quorate chaos install-toxiproxy
-	QUORATE_SOAK=1 $(PY) -m pytest -m "timed"
-	QUORATE_SOAK=1 $(MAKE) --no-print-directory test-live
-	QUORATE_SOAK=1 $(MAKE) --no-print-directory test-computed
+soak-tests: tools ## all tests, with 500 kill -9 crashes, many more seeds and crash images
+	QUORATE_SOAK=1 $(MAKE) --no-print-directory test-groups
 
 # A test that got too little processor time is invalid (exit code 4), and is repeated alone.
 MATRIX := $(PY) -m quorate chaos suite --seconds 20 --folder build/matrix --page chaos/RESULTS.md

@@ -12,6 +12,7 @@ def amount(usual, *, soak):
 
 
 def seed_batches(size, *, soak):
-    """Give a test five ranges of `seeds`, which can rotate. A soak run gets a single long range."""
-    batches = [range(first, first + size) for first in range(0, 5 * size, size)]
+    """Give a test five ranges of `seeds`, of which CI has one. A soak run gets one long range."""
+    first, *further = (range(start, start + size) for start in range(0, 5 * size, size))
+    batches = [first, *(pytest.param(seeds, marks=pytest.mark.heavy) for seeds in further)]
     return pytest.mark.parametrize("seeds", amount(batches, soak=[range(soak)]), ids=str)

@@ -3,8 +3,6 @@
 Property tests use the same examples every time, so that failures are reproducible. Soak runs
 (`QUORATE_SOAK=1`) use new examples.
 
-A CI run includes an eighth of the expensive tests, which `QUORATE_SLOW_PART` names (`rotation.py`).
-
 In-process hosts use a clock that excludes time spent waiting for a CPU (`fair_time.py`).
 
 Child processes receive Ctrl-C even if the tests run as a background job of a shell, which normally
@@ -20,7 +18,7 @@ from hypothesis import Phase, settings
 
 from quorate.core.telemetry import usage_warnings
 from quorate.hosts.settings.interpreter import tune_interpreter
-from tests import async_tests, cpu_times, fair_time, groups, hypothesis_constants, rotation
+from tests import async_tests, fair_time, groups, heavy, hypothesis_constants
 from tests.loopback import plugin as loopback_plugin
 
 # Explaining a failure traces every line of every example, which holds up hosts in this process.
@@ -40,16 +38,11 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def pytest_addoption(parser):
-    parser.addoption("--record-cpu-times", action="store_true", help="update tests/cpu_times.txt")
-
-
 def pytest_configure(config):
     config.pluginmanager.register(async_tests)
     config.pluginmanager.register(groups)
+    config.pluginmanager.register(heavy)
     config.pluginmanager.register(loopback_plugin)
-    config.pluginmanager.register(rotation)
-    config.pluginmanager.register(cpu_times.Recorder())
 
 
 @pytest.fixture

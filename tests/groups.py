@@ -1,13 +1,11 @@
 """Divides the tests into groups by marker. `pyproject.toml` describes the markers.
 
-A file joins a group with `pytestmark`. A file without a group is `computed`. A computed case is
-also `quick`, unless it is known to be expensive or needs a download.
+A file joins a group with `pytestmark`. A file without a group is `computed`, and is also `quick`
+unless it is marked `slow`.
 """
 
 import re
 from functools import cache
-
-from tests import cpu_times, rotation
 
 GROUPS = {"timed", "sockets", "processes"}
 
@@ -16,7 +14,9 @@ GROUPS = {"timed", "sockets", "processes"}
 def markers_of(path):
     """Return the markers that the cases of a file may have, without importing it."""
     markers = set(re.findall(r"pytest\.mark\.(\w+)", path.read_text(encoding="utf-8")))
-    return markers if markers & GROUPS else markers | {"computed", "quick"}
+    if markers & GROUPS:
+        return markers
+    return markers | {"computed"} | (set() if "slow" in markers else {"quick"})
 
 
 def may_match(expression, markers):
@@ -25,11 +25,8 @@ def may_match(expression, markers):
     if not all(re.fullmatch(r"(not )?\w+", term) for term in terms):
         return True
     required = {*GROUPS, "computed", "quick"}.intersection(terms)
-    return required <= markers and not ("not computed" in terms and "computed" in markers)
-
-
-def is_cheap(test_id):
-    return test_id not in cpu_times.RECORDED_S and rotation.slow_part_of(test_id) is None
+    of_every_case = markers & {"computed", "quick"} if "computed" in markers else set()
+    return required <= markers and not any(f"not {marker}" in terms for marker in of_every_case)
 
 
 def pytest_ignore_collect(collection_path, config):
@@ -40,9 +37,12 @@ def pytest_ignore_collect(collection_path, config):
 
 
 def pytest_itemcollected(item):
-    if "computed" in markers_of(item.path):
+    markers = markers_of(item.path)
+    if "computed" in markers:
         item.add_marker("computed")
-        if is_cheap(item.nodeid) and not item.get_closest_marker("downloads"):
+        if "quick" in markers:
             item.add_marker("quick")
-    groups = {marker.name for marker in item.iter_markers()} & {*GROUPS, "computed"}
+    names = {marker.name for marker in item.iter_markers()}
+    groups = names & {*GROUPS, "computed"}
     assert len(groups) == 1, f"{item.nodeid} must be in exactly one group, not {groups}"
+    assert ("slow" in names) == ("slow" in markers), f"mark all of {item.path.name} slow, or none"

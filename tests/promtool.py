@@ -15,10 +15,11 @@ STEP_S = 15
 
 
 def promtool(*words, **options):
-    """Run `promtool`, and fail with its output if it fails. Skip the test if it is missing."""
+    """Run `promtool`, and fail with its output if it fails. Only CI requires it."""
     path = shutil.which("promtool", path=f"{ROOT}/build/promtool{os.pathsep}{os.environ['PATH']}")
     if path is None:
-        pytest.skip("promtool is not on the PATH, and `make promtool` has not installed it")
+        stop = pytest.fail if os.environ.get("CI") else pytest.skip
+        stop("promtool is not on the PATH, and `make tools` has not installed it")
     done = subprocess.run([path, *words], capture_output=True, text=True, check=False, **options)
     assert done.returncode == 0, done.stdout + done.stderr
 

@@ -33,6 +33,7 @@ def test_too_few_pairs_are_refused(capsys):
     assert "--pairs must be at least 2, not 1" in capsys.readouterr().err
 
 
+@pytest.mark.heavy_if(lambda name: name != "step")
 @pytest.mark.parametrize("name", ["step", "gathered step", "model, 10 KB", "first put"])
 def test_each_kind_of_step_is_measured(name):
     assert asyncio.run(commits.compare(commits.CHECKOUT, name, 2))[commits.CPU]["value"] > 0

@@ -109,6 +109,7 @@ def test_the_plot_uses_the_load_that_was_really_offered() -> None:
     assert case_plots.overload({"overload": {"missing": "no Toxiproxy", "rows": []}}) is None
 
 
+@pytest.mark.heavy(covered_by="test_a_tiny_run_answers_and_leaves_nothing")
 def test_a_tiny_run_measures_every_load_and_leaves_nothing(tmp_path: Path) -> None:
     data, out = tmp_path / "data", tmp_path / "result.json"
     data.mkdir()

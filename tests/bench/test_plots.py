@@ -2,9 +2,13 @@
 
 from pathlib import Path
 
+import pytest
+
 from quorate.bench.__main__ import main
 from quorate.bench.plots.report_folder import PICTURES, write
 from tests.bench.support import RELEASED, result
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_result_file_of_a_release_gets_every_plot(tmp_path: Path) -> None:

@@ -11,6 +11,8 @@ from quorate.bench.simulated.cluster import metered_cluster
 from quorate.bench.simulated.costs import BurstRunner, commit_wait_ms
 from quorate.bench.simulated.loads import Subject, perform, start_agents
 
+pytestmark = pytest.mark.slow
+
 
 def test_work_is_charged_to_the_hosts_that_did_it() -> None:
     with metered_cluster(3, [Subject]) as cluster:

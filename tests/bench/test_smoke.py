@@ -67,6 +67,7 @@ def test_a_tiny_run_of_the_main_operations_leaves_nothing(tmp_path: Path) -> Non
     assert running_below(data) == []
 
 
+@pytest.mark.heavy(covered_by="test_a_tiny_run_answers_and_leaves_nothing")
 def test_a_tiny_run_makes_every_call_from_another_process(tmp_path: Path) -> None:
     data, out = tmp_path / "data", tmp_path / "result.json"
     data.mkdir()

@@ -110,6 +110,7 @@ def test_a_run_without_matplotlib_shows_what_each_level_gives_up(
     assert lossless == ["strong write, linearizable read", "CRDT write, local read"]
 
 
+@pytest.mark.heavy(covered_by="test_ctrl_c_keeps_what_was_measured_and_stops_every_process")
 def test_ctrl_c_stops_the_hosts_and_removes_their_data(tmp_path: Path) -> None:
     with subprocess.Popen(
         command(tmp_path, "--seconds", "0.05", "--repetitions", "20"),

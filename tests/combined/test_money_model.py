@@ -25,6 +25,8 @@ from tests.combined.levels.support import SEEDS, uneven_cluster
 from tests.consistency.store.sides import pass_time
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 NAMES = [f"account:{number}" for number in range(4)]
 OPENING_CENTS = 1_000_000
 ROUTES = ("tell", "job", "topic")

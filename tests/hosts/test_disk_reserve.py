@@ -12,6 +12,8 @@ from tests.hosts.queues.support import on_three_hosts, run_on_three_hosts
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 GIB = 1 << 30
 CRITICAL, FULL, AMPLE = GIB // 10, GIB // 5, 5 * GIB
 STARTED = []
@@ -270,6 +272,7 @@ async def test_large_values_in_internal_records_are_charged(cluster, beside):
         await write(b"small")
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("size_bytes", [10, 100_000, 2 << 20])
 @pytest.mark.parametrize("kind", ["step", "undo", "turn", "result"])
 @pytest.mark.runner(run=run_on_three_hosts)

@@ -12,6 +12,8 @@ from quorate.core.values.typed import defaults
 from tests.hosts import honest_results as checks
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 def on_host(check, **settings):
     async def main():

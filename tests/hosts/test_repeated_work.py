@@ -20,6 +20,8 @@ from tests.async_tests import run_test
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST
 
+pytestmark = pytest.mark.slow
+
 HERE = {}
 TURNS = Counter()
 ONCE = {"ask": 2, "pending": 1, "tell": 2, "nested": 1, "put": 3, "publish": 1}

@@ -154,6 +154,7 @@ async def pause(
 # --- kill -9 --------------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy(covered_by="test_the_agents_of_a_killed_host_that_led_answer_again")
 def test_a_thousand_agents_of_a_killed_host_answer_again_elsewhere(tmp_path: Path) -> None:
     asyncio.run(killed(tmp_path))
 
@@ -212,6 +213,7 @@ async def kill(scene: StaleAgentScenario, victim: str, names: list[str], what: s
 # --- graceful shutdown ----------------------------------------------------------------------------
 
 
+@pytest.mark.heavy(covered_by="test_rolling_deploys_repeat_nothing_and_fail_no_call")
 def test_agents_leave_a_host_that_is_drained_or_stopped_and_no_call_fails(
     tmp_path: Path,
 ) -> None:

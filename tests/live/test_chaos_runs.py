@@ -22,6 +22,8 @@ from quorate import chaos
 from quorate.chaos.live.runner import verdicts
 from quorate.chaos.live.runner.options import RunOptions
 from quorate.chaos.process.lab_state import running_lab
+from quorate.chaos.selftest.mutants.catalogue import live_mutant
+from quorate.chaos.selftest.mutants.find import detect
 from quorate.chaos.selftest.storm import Storm
 from quorate.consistency.check.jsonl import load
 
@@ -41,6 +43,7 @@ OPERATIONS_MIN = 500
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("chaos")]
 
 
+@pytest.mark.heavy_if(lambda workload: workload not in ("register", "sessions"))
 @pytest.mark.parametrize(("workload", "nemesis"), PAIRS)
 def test_the_checks_pass_under_faults(
     workload: str, nemesis: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -58,6 +61,15 @@ def test_the_checks_pass_under_faults(
         assert len(load(file).operations) >= result.operations
 
 
+def test_injected_bug_an_isolated_leader_serves_stale_reads(tmp_path: Path) -> None:
+    name = "deposed-leader-reads"
+    _, test = live_mutant(name)
+    assert (test.workload, test.nemesis) in PAIRS
+    detection = asyncio.run(detect(name, test, seed=1, seconds=SECONDS, folder=str(tmp_path)))
+    assert detection.found and "stale-read" in detection.kinds, detection
+
+
+@pytest.mark.heavy(covered_by="test_every_workload_holds_under_kills")
 def test_every_run_of_a_small_storm_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(verdicts, "OPERATIONS_PER_S_MIN", 0.0)
     monkeypatch.chdir(Path(__file__).parents[2])  # where the hosts find the workload
@@ -106,6 +118,7 @@ def test_ctrl_c_ends_everything_and_writes_what_was_seen(tmp_path: Path) -> None
     assert str(tmp_path) not in group.stdout, "a process was left running"
 
 
+@pytest.mark.heavy(covered_by="test_ctrl_c_ends_everything_and_writes_what_was_seen")
 def test_an_interrupted_matrix_ends_its_runs_and_writes_their_results(
     tmp_path: Path,
 ) -> None:

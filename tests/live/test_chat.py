@@ -134,6 +134,9 @@ class Cable:
             end.transport.abort()
 
 
+@pytest.mark.heavy(
+    covered_by="test_a_reader_resumes_on_another_host_with_nothing_lost_or_duplicated"
+)
 @pytest.mark.runner(run=asyncio.run)
 async def test_the_example_goes_on_in_two_tabs_without_a_cable_and_without_its_host(tmp_path):
     from playwright.async_api import expect
@@ -204,6 +207,7 @@ async def test_the_example_goes_on_in_two_tabs_without_a_cable_and_without_its_h
         await scenario(stack)
 
 
+@pytest.mark.heavy(covered_by="test_a_browser_replaces_once_for_each_action")
 @pytest.mark.runner(run=asyncio.run)
 async def test_the_example_stops_regenerates_and_edits_before_and_after_a_reload(tmp_path):
     from playwright.async_api import expect
@@ -255,6 +259,7 @@ async def test_the_example_stops_regenerates_and_edits_before_and_after_a_reload
                 await tab.close()
 
 
+@pytest.mark.heavy(covered_by="test_a_page_that_names_its_last_message_is_refused_if_it_is_behind")
 @pytest.mark.runner(run=asyncio.run)
 async def test_a_second_tab_follows_the_example_and_a_stale_one_erases_nothing(tmp_path):
     from playwright.async_api import expect

@@ -209,6 +209,7 @@ def test_the_demonstration_loses_nothing_and_prints_its_figures(tmp_path: Path) 
     assert levels["cut"]["states"] == {"a": "majority_side", "b": "majority_side", "c": "isolated"}
 
 
+@pytest.mark.heavy_if(lambda number: number == signal.SIGTERM)
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])
 def test_a_signal_ends_the_demonstration_and_all_its_hosts(
     tmp_path: Path, number: signal.Signals, code: int

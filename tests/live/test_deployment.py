@@ -171,6 +171,7 @@ class Deployment(ExitStack):
         wait_for(lambda: "'3'" in str(call(web, query)), "scrape of three hosts")
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("embedded", [False, True], ids=["host", "service"])
 @pytest.mark.parametrize("platform", [compose, kubernetes])
 def test_a_deployment_serves_under_its_own_names(tmp_path, platform, embedded):

@@ -98,6 +98,7 @@ async def recover_a_host_that_is_behind(cluster, features):
     return await cluster.restart("a")
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize("size", [3, 5])
 @pytest.mark.runner(run=run_real)
 async def test_every_feature_works_after_each_procedure(tmp_path, monkeypatch, size):

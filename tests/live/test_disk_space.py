@@ -32,6 +32,7 @@ async def waste(host):
         await host.runtime.disk.flush()
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [1, 3, 5])
 @pytest.mark.runner(run=run_real)
 async def test_hosts_compact_by_themselves_one_at_a_time(tmp_path, monkeypatch, count):

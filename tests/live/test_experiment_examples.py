@@ -34,6 +34,7 @@ def check_holds(file: Path) -> None:
     assert Path(report.removeprefix("report: ")).is_file()
 
 
+@pytest.mark.heavy(covered_by="test_an_example_holds_in_virtual_time")
 def test_the_leader_fails_over(tmp_path: Path) -> None:
     (file,) = copy_example("leader-failover", tmp_path)
     text = re.sub(r".*(resume within|never stop).*\n", "", file.read_text())

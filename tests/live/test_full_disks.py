@@ -59,6 +59,7 @@ async def fill(cluster, table, prefix, patience_s=7):
     return keys
 
 
+@pytest.mark.heavy_if(lambda names: names == "abc")
 @pytest.mark.parametrize(("names", "level"), [("a", ""), ("abc", ""), ("abc", "eventual")])
 async def test_deletes_free_full_disks_after_a_restart(tmp_path, mount, names, level):
     def table(name):

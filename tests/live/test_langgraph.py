@@ -23,6 +23,7 @@ def remembers(state, *, store):
     return {"log": ["noted" * 200]}
 
 
+@pytest.mark.heavy(covered_by="test_conformance_with_the_token_of_an_application")
 @pytest.mark.runner(run=asyncio.run)
 async def test_conformance_through_an_async_client(three_hosts):
     async with quorate.connect(three_hosts.address, **three_hosts.options) as cluster:

@@ -132,6 +132,7 @@ async def test_a_stall_evicts_nothing_with_or_without_the_gil(tmp_path, leader, 
         assert "host a were evicted" not in (await b.health(timeout=10)).text
 
 
+@pytest.mark.heavy_if(lambda leader: leader == "c")
 @pytest.mark.parametrize("leader", ["a", "c"])
 async def test_consecutive_stalls_fail_no_call_and_evict_no_agent_on_any_host(tmp_path, leader):
     async with sleeper_in_a_process(tmp_path, leader) as (b, _, sleeper):

@@ -71,6 +71,7 @@ async def test_a_client_works_with_a_host_of_the_previous_release(tmp_path, vers
             assert (rows.after is None) == (len(rows) == 1100), "a cut range must say so"
 
 
+@pytest.mark.heavy_if(lambda commit: commit != "16949e80")
 @pytest.mark.parametrize("commit", REFUSED)
 @scenario
 async def test_an_earlier_client_is_told_at_once_to_upgrade(commit, caplog):
@@ -82,6 +83,7 @@ async def test_an_earlier_client_is_told_at_once_to_upgrade(commit, caplog):
     assert f"upgrade the client to {PREVIOUS_RELEASE} or later" in caplog.text
 
 
+@pytest.mark.heavy_if(lambda commit: commit != "16949e80")
 @pytest.mark.parametrize("commit", REFUSED)
 @scenario
 async def test_a_client_refuses_an_earlier_host_and_uses_a_newer_one(commit, tmp_path):

@@ -107,6 +107,7 @@ async def values(admin: str, paths: list[str]) -> list[object]:
         return [(await client.ask("GET", path.partition("?")[0]))["value"] for path in paths]
 
 
+@pytest.mark.heavy(covered_by="test_every_feature_works_after_each_procedure")
 def test_a_second_cluster_has_all_that_was_acknowledged_before_the_backup(tmp_path: Path) -> None:
     file = tmp_path / "all.backup"
     (tmp_path / "old").mkdir()
@@ -151,6 +152,7 @@ def test_a_second_cluster_has_all_that_was_acknowledged_before_the_backup(tmp_pa
                 host.stop(signal.SIGKILL)
 
 
+@pytest.mark.heavy(covered_by="test_every_feature_works_after_each_procedure")
 def test_a_survivor_goes_on_after_two_of_three_folders_are_gone(tmp_path: Path) -> None:
     with cluster(tmp_path, "a", "b", "c", program=SHOP) as hosts:
         answer("agent", "start", f"{SHOP}:Counter", COUNTER, "--admin", hosts["c"].admin)

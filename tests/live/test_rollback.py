@@ -83,6 +83,7 @@ def test_the_release_of_a_backup_refuses_a_paused_restore(tmp_path):
     assert is_refused(old, tmp_path / "a")
 
 
+@pytest.mark.heavy_if(lambda commit: commit != "faa06acc")
 @pytest.mark.parametrize("commit", RELEASES)
 def test_after_a_crash_during_the_switch_the_old_release_works_or_refuses(trees, tmp_path, commit):
     old, refusals = trees[commit], []

@@ -101,6 +101,7 @@ async def slow_down(hosts: dict[str, HostProcess], leader: str) -> None:
         await eventually(slow.write, deadline, "the host does not accept writes again")
 
 
+@pytest.mark.heavy(covered_by="test_a_leader_whose_disk_hangs_is_replaced_and_costs_no_lease")
 def test_the_other_hosts_keep_serving_while_the_leaders_disk_is_slow(tmp_path: Path) -> None:
     with cluster(tmp_path, "a", "b", "c", program="tests.live.slow_disk_host") as hosts:
         for name, host in hosts.items():  # each agent is named after its first host

@@ -182,6 +182,7 @@ async def kills(folder: Path, rng: random.Random) -> None:
         await town.close()
 
 
+@pytest.mark.heavy(covered_by="test_a_wiped_host_comes_back_as_another_actor_and_is_filled")
 def test_a_host_that_lost_its_stores_gets_them_back(tmp_path: Path) -> None:
     asyncio.run(wiped(tmp_path))
 

@@ -7,7 +7,6 @@ acknowledged must complete, and no delay or TTL may end early.
 import asyncio
 import json
 import math
-import os
 import subprocess
 import sys
 import time
@@ -240,9 +239,6 @@ async def upgrade(deployment, released):
     print(f"{len(ledger['acknowledged'])} of {len(ledger['submitted'])} were acknowledged")
 
 
-SOAK = pytest.mark.skipif(os.environ.get("QUORATE_SOAK") != "1", reason="make soak runs it")
-
-
 def run_upgrade(folder, commit, hosts):
     released, deployment = source_tree(commit), Deployment(folder, hosts)
     try:
@@ -251,11 +247,13 @@ def run_upgrade(folder, commit, hosts):
         deployment.kill_all()
 
 
-@pytest.mark.parametrize("hosts", ["abc", pytest.param("abcde", marks=SOAK)])
+@pytest.mark.heavy_if(lambda hosts: len(hosts) == 5)
+@pytest.mark.parametrize("hosts", ["abc", "abcde"])
 def test_a_rolling_upgrade_and_its_rollback_lose_no_work(tmp_path, hosts):
     run_upgrade(tmp_path, PREVIOUS, hosts)
 
 
+@pytest.mark.heavy_if(lambda commit: commit != "16949e80")
 @pytest.mark.parametrize("commit", ["c28c9a2", "faa06acc", "f6475690", "650d17a1", "16949e80"])
 def test_a_stop_and_start_upgrade_loses_no_work(tmp_path, commit):
     run_upgrade(tmp_path, commit, "abc")

@@ -105,6 +105,7 @@ def test_hosts_of_both_releases_bootstrap_a_cluster_that_refuses_no_call(cluster
     assert {version_seen_by(cluster, name) for name in "ab"} == {COMMAND_VERSION_MIN}
 
 
+@pytest.mark.heavy_if(lambda commit: commit != "16949e80")
 @pytest.mark.parametrize("commit", [commit for commit in COMMAND_VERSIONS if commit != PREVIOUS])
 def test_an_older_cluster_is_upgraded_only_by_stopping_all_hosts(cluster, commit):
     start_and_write(cluster, source_tree(commit))

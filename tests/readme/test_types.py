@@ -12,6 +12,8 @@ import pytest
 from tests.readme.pages import PAGES, blocks
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.slow
+
 PROGRAMS = Path(__file__).with_name("typed")
 FILES = ("mistakes.py", "correct.py")
 # Analysing the dependencies would take several times as long.
@@ -47,6 +49,7 @@ def mypy(folder, arguments=FILES):
         yield file, int(line), message
 
 
+@pytest.mark.heavy_if(lambda checker: checker is mypy)
 @pytest.mark.parametrize("checker", [pyright, mypy])
 def test_a_type_checker_reports_exactly_the_mistakes(checker, tmp_path):
     shutil.copytree(PROGRAMS, tmp_path, dirs_exist_ok=True)

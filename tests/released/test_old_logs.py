@@ -16,6 +16,8 @@ from tests.released.apply_log import outcome_of
 from tests.released.support import LOGS
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.slow
+
 with tarfile.open(LOGS) as archive:
     STORED = {member.name: codec.loads(archive.extractfile(member).read()) for member in archive}
 

@@ -11,6 +11,8 @@ from quorate.chaos.demo.view import View
 from quorate.core.errors import Timeout
 from tests.chaos.workloads.written import Pen
 
+pytestmark = pytest.mark.slow
+
 SHOP = "shop:1"
 GOOD = {
     # (total, epoch), or the outcome of a sale that was not acknowledged

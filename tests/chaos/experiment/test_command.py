@@ -13,6 +13,8 @@ from quorate.chaos.cli.main import main
 from quorate.chaos.experiment.examples import MODULES, examples
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.slow
+
 Output = pytest.CaptureFixture[str]
 SOAK = pytest.mark.skipif(os.environ.get("QUORATE_SOAK") != "1", reason="needs QUORATE_SOAK=1")
 IMPOSSIBLE = """
@@ -38,6 +40,7 @@ def empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "path", list(sys.path))
 
 
+@pytest.mark.heavy_if(lambda name: name not in ("leader-failover", "minority-partition"))
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=[SOAK] if name in MODULES else []) for name in examples()]
 )

@@ -13,6 +13,8 @@ from quorate.chaos.experiment.parse_expectations import parse_expectation
 from quorate.chaos.report.run_data import recorded
 from quorate.consistency.check.verdict import Anomaly, Verdict
 
+pytestmark = pytest.mark.slow
+
 HOSTS = ("a", "b", "c")
 ISOLATE_A = {"name": "isolate", "pairs": [list(pair) for pair in ("ab", "ba", "ac", "ca")]}
 DEAF_A = {"name": "cut", "kinds": ["black_hole"], "pairs": [["b", "a"], ["c", "a"]]}

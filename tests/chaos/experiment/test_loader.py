@@ -16,6 +16,8 @@ from quorate.chaos.experiment.parse_timeline import parse_action
 from quorate.chaos.experiment.source_text import ExperimentError, Source
 from tests.amounts import amount
 
+pytestmark = pytest.mark.slow
+
 GOOD = """\
 hosts = ["a", "b", "c"]  # caf\u00e9
 duration = "40 s"

@@ -15,6 +15,8 @@ from quorate.chaos.process import records
 from quorate.chaos.report.fault_spans import Fault
 from tests.chaos.experiment.test_user_code import findings, run, write
 
+pytestmark = pytest.mark.slow
+
 FLEET = """
 import asyncio, itertools
 from quorate import chaos

@@ -16,6 +16,8 @@ from quorate.chaos.process.errors import LabError
 from quorate.chaos.report.run_data import RunData, read_folder
 from quorate.chaos.report.tables import reasons_of
 
+pytestmark = pytest.mark.slow
+
 STRONG = 'write = "strong"\nrate = 5\nclients = 1'
 SLOW_LINKS = "at 1 s add 200 ms between all and all"
 

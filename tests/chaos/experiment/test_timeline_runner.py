@@ -15,6 +15,8 @@ from quorate.chaos.live.cluster.links import OPEN, Condition
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.virtual.cluster import run
 
+pytestmark = pytest.mark.slow
+
 HOSTS = ("a", "b", "c", "d", "e")
 START_S = 0.5
 

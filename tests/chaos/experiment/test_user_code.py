@@ -14,6 +14,8 @@ from quorate.chaos.experiment.virtual import run_virtual
 from quorate.chaos.live.runner.options import RunResult
 from quorate.chaos.report.run_data import Call, read_folder
 
+pytestmark = pytest.mark.slow
+
 WALLETS = '''
 from decimal import Decimal
 import quorate

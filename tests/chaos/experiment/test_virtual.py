@@ -24,6 +24,8 @@ from quorate.chaos.selftest.mutants.simulated import virtual_path
 from quorate.chaos.selftest.mutants.simulator_patches import FOLDER_BUGS
 from quorate.hosts.node.datadir import folder as data_folder
 
+pytestmark = pytest.mark.slow
+
 NAMES = ("east", "west", "north", "south", "centre")
 FAST = {"heartbeat_s": 0.1, "election_min_s": 0.4, "election_max_s": 0.6}
 SEEDS = range(1, 21 if os.environ.get("QUORATE_SOAK") == "1" else 2)

@@ -27,6 +27,8 @@ from quorate.chaos.selftest.mutants.catalogue import (
 from quorate.core.errors import UsageError
 from quorate.hosts.node.host import Host
 
+pytestmark = pytest.mark.slow
+
 START_S = 10.0
 QUICK = {"heartbeat_s": 0.03, "election_min_s": 0.2, "election_max_s": 0.3}
 """A group of one need not wait for anybody."""

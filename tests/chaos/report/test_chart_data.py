@@ -11,6 +11,8 @@ from quorate.chaos.report.timeline_layout import lanes, natural
 from quorate.core.structures.histogram import percentile
 from tests.chaos.report.support import call, fault, struck
 
+pytestmark = pytest.mark.slow
+
 # --- buckets --------------------------------------------------------------------------------------
 
 

@@ -22,6 +22,8 @@ from quorate.consistency.replica.local_writes import Writer
 from tests.chaos.experiment.test_virtual import NAMES, every_level, experiment, run
 from tests.chaos.report.support import parse
 
+pytestmark = pytest.mark.slow
+
 
 def call(f, key, value, start, *, took=1, level="eventual", host="a", outcome="ok", **response):
     """Return the events of one call. The `value` of a read or a feed is its result."""

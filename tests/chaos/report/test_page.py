@@ -13,6 +13,8 @@ from quorate.chaos.report.run_data import RunData, recorded
 from tests.chaos.report.support import Node, event, parse, record, struck
 from tests.chaos.report.synthetic_runs import Cut, Run, Scene, make
 
+pytestmark = pytest.mark.slow
+
 BYTES_MAX = 3_000_000
 RATE = 13.5 if os.environ.get("QUORATE_SOAK") else 3.0
 """Of each of 140 clients in a long run; the higher one makes 100,000 operations."""
@@ -272,6 +274,7 @@ def test_huge_values_and_names_are_cut() -> None:
     parse(text)
 
 
+@pytest.mark.heavy(covered_by="test_a_long_run_makes_a_small_page_that_says_what_it_left_out")
 def test_many_hosts_levels_operations_and_faults_are_bounded() -> None:
     history: list[str] = []
     for n in range(3000):

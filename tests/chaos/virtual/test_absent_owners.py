@@ -16,6 +16,8 @@ from tests.chaos.virtual.owners import KEYS, block, collect_tombstones, incremen
 from tests.consistency.store.sides import key_owned, rejoin, running
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 def cut_of_the_ring(collector):
     """Ignore absent members as earlier releases do, whose hosts share the cluster in an upgrade."""

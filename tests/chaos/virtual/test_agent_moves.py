@@ -25,6 +25,8 @@ from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.run import Report, Run
 from tests.chaos.virtual.scripted_mutants import IN_DOUBT
 
+pytestmark = pytest.mark.slow
+
 SEEDS = 20 if os.environ.get("QUORATE_SOAK") else 1
 NAME = "n0"
 WHO = ("source", "target", "leader", "all")
@@ -169,6 +171,7 @@ def run_move(step: str, affected: str, strategy: str, seed: int = 0) -> Report:
 # --- without bugs ---------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("step", STEPS)
 @pytest.mark.parametrize("affected", INJECTIONS)
 def test_whatever_happens_at_a_step_of_a_move_nothing_is_lost_or_doubled(

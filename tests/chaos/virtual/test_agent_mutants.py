@@ -13,6 +13,8 @@ from quorate.chaos.selftest.subjects.agents.subject import AgentsSubject
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.run import Run
 
+pytestmark = pytest.mark.slow
+
 MUTANTS = virtual_mutants("agents")
 
 BELIEVES = ("still trusts lease",)

@@ -1,10 +1,14 @@
 """Seeded runs of agents on whole hosts in virtual time pass."""
 
+import pytest
+
 from quorate.chaos.selftest.seeds import BatchOptions
 from quorate.chaos.selftest.subjects.agents.subject import AgentsSubject
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.run import Report, Run
 from tests.amounts import seed_batches
+
+pytestmark = pytest.mark.slow
 
 BATCH = BatchOptions(("agents",))
 

@@ -1,6 +1,5 @@
 """The workload `attempts`: seeds hold, and each injected bug is detected."""
 
-import os
 import re
 
 import pytest
@@ -8,6 +7,8 @@ import pytest
 from quorate.chaos.selftest.mutants.catalogue import virtual_mutants
 from quorate.chaos.selftest.seeds import BatchOptions
 from quorate.chaos.selftest.subjects.attempts.configuration import ATTEMPTS, draw_options
+
+pytestmark = pytest.mark.slow
 
 MUTANTS = virtual_mutants("attempts")
 
@@ -61,6 +62,7 @@ def test_no_message_is_claimed_after_a_shutdown_has_begun():
     assert report.verdict == "held", report.findings
 
 
+@pytest.mark.heavy_if(lambda seed: seed != 3142)
 @pytest.mark.parametrize("seed", [3142, 3143])
 def test_nothing_is_planned_by_the_stale_time_of_a_restarted_host(seed):
     task = BatchOptions((ATTEMPTS,))
@@ -74,6 +76,7 @@ def test_a_supervisor_keeps_its_backoff_when_its_commit_fails():
     assert report.verdict == "held", report.findings
 
 
+@pytest.mark.heavy_if(lambda seed: seed != 6113)
 @pytest.mark.parametrize("seed", [6095, 6113])
 def test_stopping_all_hosts_at_once_costs_at_most_one_attempt(seed):
     task = BatchOptions((ATTEMPTS,))
@@ -83,14 +86,6 @@ def test_stopping_all_hosts_at_once_costs_at_most_one_attempt(seed):
 
 @pytest.mark.parametrize("seed", [2262, 2266])
 def test_a_start_that_a_wrong_clock_prevents_does_not_count(seed):
-    task = BatchOptions((ATTEMPTS,))
-    report = task.run(task.options(seed))
-    assert report.verdict == "held", report.findings
-
-
-@pytest.mark.skipif(os.environ.get("QUORATE_SOAK") != "1", reason="make soak runs it")
-@pytest.mark.parametrize("seed", range(100))
-def test_a_seed_holds(seed):
     task = BatchOptions((ATTEMPTS,))
     report = task.run(task.options(seed))
     assert report.verdict == "held", report.findings

@@ -14,6 +14,8 @@ from quorate.core.machine import watch_history
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
 
+pytestmark = pytest.mark.slow
+
 
 async def fill(kv: quorate.KV, count: int) -> None:
     await asyncio.gather(*(kv.put(f"key/{number % 50}/", number) for number in range(count)))

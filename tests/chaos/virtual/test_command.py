@@ -8,6 +8,8 @@ import pytest
 from quorate.chaos.cli.main import main
 from quorate.chaos.virtual.shrink import kind_of
 
+pytestmark = pytest.mark.slow
+
 GREETINGS, TOUCHY = "tests.chaos.virtual.own:Greetings", "tests.chaos.virtual.own:Touchy"
 
 

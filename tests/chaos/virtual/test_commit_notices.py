@@ -9,6 +9,8 @@ from quorate.core.values import codec
 from quorate.hosts.node.runtime.runtime import Runtime
 from tests.chaos.virtual.support import sent_by_leader, started
 
+pytestmark = pytest.mark.slow
+
 HOP_MAX_S = 0.0007
 WRITES = 200
 

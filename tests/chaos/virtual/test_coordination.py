@@ -15,6 +15,8 @@ from quorate.chaos.virtual.run import Run
 from quorate.core.errors import LockLost
 from quorate.hosts.queues.queue import Queue
 
+pytestmark = pytest.mark.slow
+
 MUTANTS = virtual_mutants("limits", "barriers", "sharing", "fences", "shards")
 
 SOAK = bool(os.environ.get("QUORATE_SOAK"))

@@ -12,6 +12,8 @@ from quorate.hosts.agents.activation.crashes import Guard
 from quorate.hosts.agents.model.crashes import CRASHES, CrashRecord, read_record
 from tests.chaos.virtual.poison import RUNS, Farm, Worker, real_wait, work
 
+pytestmark = pytest.mark.slow
+
 KINDS = (*RUNS, "message", "handler", "reminder", "start")
 GIVEN_UP = "its host crashed or froze"
 
@@ -41,6 +43,7 @@ def poison_among_innocents(farm, poison, innocents, innocent_s=1.0):
     assert not [one for one in innocents if is_given_up(farm, one)]
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize(
     ("kind", "hosts"),
     [*((kind, 1) for kind in KINDS), *zip(KINDS, (3, 5, 3, 3, 3, 5, 3, 3), strict=True)],

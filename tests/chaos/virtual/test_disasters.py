@@ -12,6 +12,8 @@ from quorate.chaos.virtual.nemesis import FaultSpec
 from quorate.chaos.virtual.options import Options
 from quorate.core.errors import UsageError
 
+pytestmark = pytest.mark.slow
+
 MUTANTS = virtual_mutants("disasters")
 
 

@@ -20,6 +20,8 @@ from quorate.core.machine import ops
 from quorate.core.machine import request_ids as group_ids
 from quorate.hosts.node.health import report
 
+pytestmark = pytest.mark.slow
+
 Call = Callable[..., Awaitable[Any]]
 
 

@@ -1,7 +1,11 @@
 """The group keeps its invariants on whole hosts, under every kind of fault."""
 
+import pytest
+
 from quorate.chaos.selftest.seeds import BatchOptions
 from tests.amounts import seed_batches
+
+pytestmark = pytest.mark.slow
 
 TASK = BatchOptions(("group",))
 """With all faults, including lost disks and membership changes."""

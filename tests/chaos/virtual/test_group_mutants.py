@@ -8,6 +8,8 @@ import pytest
 from quorate.chaos.selftest.mutants.catalogue import virtual_mutants
 from quorate.chaos.selftest.seeds import BatchOptions
 
+pytestmark = pytest.mark.slow
+
 MUTANTS = virtual_mutants("group")
 
 KNOWN = {

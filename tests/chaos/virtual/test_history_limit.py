@@ -8,6 +8,8 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from tests.scenarios import FAST
 
+pytestmark = pytest.mark.slow
+
 MIB = 1 << 20
 
 
@@ -17,6 +19,7 @@ def history_bytes(cluster):
     }
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts > 1)
 @pytest.mark.parametrize("hosts", [1, 3])
 async def test_a_lower_limit_shrinks_the_history_of_an_idle_cluster(hosts):
     async with VirtualCluster.local(hosts, **FAST) as cluster:

@@ -7,6 +7,8 @@ import pytest
 import quorate
 from quorate.chaos.virtual.processes import Processes
 
+pytestmark = pytest.mark.slow
+
 effects: list[str] = []
 
 

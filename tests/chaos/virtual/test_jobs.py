@@ -11,6 +11,8 @@ from quorate.chaos.virtual.run import Run
 from quorate.hosts.queues.fetcher import JobFetcher
 from quorate.hosts.queues.workers import Workers
 
+pytestmark = pytest.mark.slow
+
 MUTANTS = virtual_mutants("jobs")
 
 WORDS = {
@@ -37,6 +39,7 @@ def report_of(seed):
     return Run(draw(seed, ("jobs",)), [JobsSubject]).run()
 
 
+@pytest.mark.heavy_if(lambda seed: seed > 0)
 @pytest.mark.parametrize("seed", range(300 if os.environ.get("QUORATE_SOAK") else 2))
 def test_a_seed_holds(seed):
     report = report_of(seed)

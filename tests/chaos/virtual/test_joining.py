@@ -18,6 +18,8 @@ from quorate.hosts.node.bootstrap.bootstrap import decide
 from quorate.hosts.node.membership import voters
 from tests.chaos.virtual.support import roles
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("injected", [False, True])
 def test_hosts_that_a_cluster_refuses_never_bootstrap(injected, monkeypatch):

@@ -15,6 +15,8 @@ from quorate.hosts.node.stores.stores import Stores
 from tests.async_tests import run_test
 from tests.scenarios import FAST
 
+pytestmark = pytest.mark.slow
+
 LEARNERS = "def"
 DEAD_AFTER_S = 4
 

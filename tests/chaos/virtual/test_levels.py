@@ -9,6 +9,8 @@ from quorate.chaos.selftest.seeds import BatchOptions, known_seeds
 from quorate.chaos.selftest.subjects.levels.checker import check_levels
 from quorate.consistency.check.history import Recorder
 
+pytestmark = pytest.mark.slow
+
 BATCH = BatchOptions(("levels",))
 SEEDS = range(100) if os.environ.get("QUORATE_SOAK") else range(3)
 
@@ -17,6 +19,7 @@ def test_the_first_seeds_have_one_three_and_five_hosts():
     assert {BATCH.options(seed).hosts for seed in range(3)} == {1, 3, 5}
 
 
+@pytest.mark.heavy_if(lambda seed: seed not in (0, 920021))
 @pytest.mark.parametrize("seed", sorted({*SEEDS, *known_seeds("levels")}))
 def test_a_key_has_one_value_under_faults(seed):
     report = BATCH.run(BATCH.options(seed))

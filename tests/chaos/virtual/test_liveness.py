@@ -16,6 +16,8 @@ from quorate.core.errors import UsageError
 from quorate.core.group.rpc import KEEPALIVE, PeerRpc
 from quorate.core.wire.relay import Relay
 
+pytestmark = pytest.mark.slow
+
 TASK = BatchOptions(("liveness",))
 SEEDS = range(6 if os.environ.get("QUORATE_SOAK") else 1)
 FOLLOWER_FAULTS = ("broken_link", "one_way_cut", "hung_disk", "slow_lookups")
@@ -165,6 +167,7 @@ def test_the_busy_link_of_a_host_with_narrow_links_is_not_relayed(
     assert not changes
 
 
+@pytest.mark.heavy(covered_by="test_a_faulty_follower_harms_no_healthy_host")
 @pytest.mark.parametrize("case", REGRESSIONS)
 def test_a_seed_that_found_a_fault_holds(case: str) -> None:
     faults = [fault for fault in FAULTS if fault != "slow_lookups"]  # as when they were found

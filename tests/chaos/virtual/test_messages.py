@@ -12,6 +12,8 @@ from quorate.chaos.selftest.subjects.feature_subjects import MessagesSubject
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.run import Run
 
+pytestmark = pytest.mark.slow
+
 MUTANTS = virtual_mutants("messages")
 
 SEEDS = 300 if os.environ.get("QUORATE_SOAK") else 1

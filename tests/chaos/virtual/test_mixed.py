@@ -10,6 +10,8 @@ from quorate.chaos.selftest.subjects.mixed.configuration import ALONE, FEATURES,
 from quorate.chaos.virtual import coverage
 from quorate.chaos.virtual.run import Run
 
+pytestmark = pytest.mark.slow
+
 
 def command(capsys, *words):
     code = main(["virtual", *words])

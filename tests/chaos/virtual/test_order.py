@@ -19,6 +19,8 @@ from quorate.hosts.agents.messaging import guaranteed_tells
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
 from tests.hosts.agents.test_order import BUGS
 
+pytestmark = pytest.mark.slow
+
 SEEDS_MAX = 30
 PASSED = {
     "queued-tells-passed": ("(at_least_once)", "(exactly_once)"),

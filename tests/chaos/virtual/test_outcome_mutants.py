@@ -14,6 +14,8 @@ from quorate.core.coordination.leases import Lease
 from quorate.core.errors import NotCommitted
 from quorate.hosts.api.agents import Agents
 
+pytestmark = pytest.mark.slow
+
 SEEDS_MAX = 20
 
 

@@ -13,6 +13,8 @@ from quorate.chaos.selftest.subjects.overload.checker import Call, Checker
 from quorate.chaos.selftest.subjects.overload.configuration import PAIRS, Scenario, draw_options
 from quorate.core.errors import OutcomeUnknown, Overloaded, Timeout
 
+pytestmark = pytest.mark.slow
+
 TASK = BatchOptions(("overload",))
 SCENARIO = Scenario("agent", "constant turns", 0.1, 0, 1, None, poisson=False, load=2, burst_s=9)
 SEEDS = range(6 if os.environ.get("QUORATE_SOAK") else 1)
@@ -165,6 +167,7 @@ def test_a_narrow_link_is_not_flooded(seed: int) -> None:
     assert report.verdict == "held", report.findings
 
 
+@pytest.mark.heavy_if(lambda seed: seed == 7500184)
 @pytest.mark.parametrize(
     ("scenario", "seed"),
     [(7500184, 7500184), (7600016, 2), (7600016, 9)],

@@ -17,6 +17,8 @@ from tests.chaos.virtual.owners import KEYS, collect_tombstones, increment, stal
 from tests.consistency.store.sides import isolate, key_owned, rejoin, running
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 def updates_survive(size, replicas):
     async def scenario():

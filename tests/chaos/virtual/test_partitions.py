@@ -8,6 +8,8 @@ from quorate.chaos.selftest.seeds import BatchOptions
 from quorate.chaos.selftest.subjects.mixed.configuration import draw_configuration
 from quorate.chaos.selftest.subjects.stores.partitions import LONG_S, PARTITIONS
 
+pytestmark = pytest.mark.slow
+
 SHORT_SEED = 0
 """Five hosts, whose partition of 20 s outlasts a `store_dead_after_s` of 2 s."""
 LONG_SEED = 8
@@ -25,6 +27,7 @@ def test_default_batches_draw_long_partitions_and_long_quiet_times():
     assert BatchOptions((PARTITIONS,)).options(LONG_SEED).seconds > 2 * LONG_S
 
 
+@pytest.mark.heavy_if(lambda seed: seed != SHORT_SEED)
 @pytest.mark.parametrize(
     "seed", range(100) if os.environ.get("QUORATE_SOAK") else [SHORT_SEED, LONG_SEED]
 )

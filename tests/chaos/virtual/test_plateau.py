@@ -21,6 +21,8 @@ from quorate.hosts.topics.retention import Retention
 from tests import churn
 from tests.inspection import exposition
 
+pytestmark = pytest.mark.slow
+
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
 THINGS = 6
 """Of each feature in one round."""

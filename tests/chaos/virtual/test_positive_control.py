@@ -4,7 +4,11 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 from quorate.chaos.selftest.controls.live.node import Data
+
+pytestmark = pytest.mark.slow
 
 
 def test_plain_pysyncobj_loses_acknowledged_writes_under_the_same_faults() -> None:

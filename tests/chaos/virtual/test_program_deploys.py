@@ -11,6 +11,8 @@ import random
 from collections import Counter
 from dataclasses import fields, is_dataclass, replace
 
+import pytest
+
 import quorate
 from quorate.chaos.patches import changed
 from quorate.chaos.selftest.programs import client, interpreter, simulation, step_functions
@@ -19,6 +21,8 @@ from quorate.chaos.selftest.programs.generate import generate
 from quorate.chaos.selftest.programs.simulation import Options, run_batch
 from quorate.chaos.selftest.programs.syntax import Step
 from quorate.hosts.agents.migration.code_search import CodeSearch
+
+pytestmark = pytest.mark.slow
 
 DEFAULT_SEEDS = "0:500" if os.environ.get("QUORATE_SOAK") else "0:20"
 FIRST_SEED, END_SEED = map(int, os.environ.get("QUORATE_PROGRAMS", DEFAULT_SEEDS).split(":"))

@@ -28,6 +28,8 @@ from quorate.hosts.runs.local_runs import LocalRuns
 from quorate.hosts.runs.replay.body import Body
 from quorate.hosts.runs.step_runner import RunningStep
 
+pytestmark = pytest.mark.slow
+
 DEFAULT_SEEDS = "0:500" if os.environ.get("QUORATE_SOAK") else "0:20"
 FIRST_SEED, END_SEED = map(int, os.environ.get("QUORATE_PROGRAMS", DEFAULT_SEEDS).split(":"))
 BATCH = min(simulation.BATCH, END_SEED - FIRST_SEED)

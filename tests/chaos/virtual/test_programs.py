@@ -20,6 +20,8 @@ from quorate.chaos.selftest.programs.printer import listing
 from quorate.chaos.selftest.programs.simulation import Options, draw_setup, run_batch
 from quorate.hosts.runs import step_runner
 
+pytestmark = pytest.mark.slow
+
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
 FIRST_BATCHES = range(0, 100, 4 if SOAK else 20)
 SMALL_BATCH = 10
@@ -64,6 +66,7 @@ def test_the_quick_batches_cover_one_three_and_five_hosts():
         assert hosts == {1, 3, 5}
 
 
+@pytest.mark.heavy_if(lambda first: first > 20)
 @pytest.mark.parametrize("first", FIRST_BATCHES)
 def test_every_program_holds(first, monkeypatch):
     """Four batches are checked together, since a single small one may have no undo by chance."""
@@ -86,6 +89,7 @@ def test_every_program_holds(first, monkeypatch):
         assert counts[name], f"the batches have no {name}"
 
 
+@pytest.mark.heavy(covered_by="test_every_program_holds")
 @pytest.mark.parametrize("seed", [2737, 81072, 83542, 84181, 85387, 151069])
 def test_a_program_that_once_failed_holds(seed):
     """These seeds failed before the omitted features existed, which change a batch's timing."""

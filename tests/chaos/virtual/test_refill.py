@@ -15,7 +15,7 @@ from tests.chaos.virtual.owners import KEYS, block, increment
 from tests.consistency.store.sides import isolate, key_owned, rejoin, running
 from tests.scenarios import FAST, run_scenario
 
-pytestmark = pytest.mark.runner(run=run_scenario)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=run_scenario)]
 LEVELS = ("local", "session", quorate.bounded(ms=500), "latest")
 
 

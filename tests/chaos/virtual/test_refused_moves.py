@@ -12,6 +12,8 @@ from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.run import Run
 from tests.combined.overload.load import Worker, cluster_of
 
+pytestmark = pytest.mark.slow
+
 NAME = "n0"
 
 

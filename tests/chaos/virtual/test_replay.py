@@ -7,8 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import quorate
 from quorate.chaos.selftest.seeds import BatchOptions
+
+pytestmark = pytest.mark.slow
 
 SUBJECTS = ("agents", "group", "stores")
 HASHES = """
@@ -31,6 +35,7 @@ def in_a_process_of_its_own(hash_seed: str, folder: Path) -> list[str]:
     ).stdout.split()
 
 
+@pytest.mark.heavy(covered_by="test_a_seed_gives_the_same_run_in_every_process")
 def test_a_seed_gives_the_same_run_in_every_process_and_checkout(tmp_path: Path) -> None:
     (tmp_path / "quorate").symlink_to(Path(quorate.__file__).parent)
     tasks = [BatchOptions((name,), seconds=2.0) for name in SUBJECTS]

@@ -16,6 +16,8 @@ from quorate.hosts.node.health import status
 from quorate.hosts.node.runtime.runtime import Runtime
 from quorate.hosts.queues.handler_runner import Worker
 
+pytestmark = pytest.mark.slow
+
 BATCH = BatchOptions(("routine",))
 SEEDS = range(30 if os.environ.get("QUORATE_SOAK") else 1)
 
@@ -30,6 +32,7 @@ def short_run(*operations, hosts=3):
     return replace(without_order(draw_options(1, hosts=hosts)), faults=faults, seconds=16.0)
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_seed_holds(seed, hosts):
@@ -39,6 +42,7 @@ def test_a_seed_holds(seed, hosts):
     assert report.counts["ordered"] >= 20
 
 
+@pytest.mark.heavy_if(lambda seconds: seconds > 60)
 @pytest.mark.parametrize(
     ("seed", "seconds"),
     [(7100046, 10.0), (7100242, 31.0), (7200047, 10.0), (7300249, 70.0), (7800096, 70.0)],

@@ -18,6 +18,8 @@ from tests.core.coordination.guards.hosts import cut_off, heal
 from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.scripted import Scripted, play
 
+pytestmark = pytest.mark.slow
+
 MUTANTS = virtual_mutants("runs")
 
 SEEDS = 300 if os.environ.get("QUORATE_SOAK") else 1

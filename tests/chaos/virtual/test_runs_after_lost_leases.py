@@ -10,6 +10,8 @@ import quorate
 from quorate.chaos.virtual.world import World
 from quorate.hosts.runs.local_runs import LocalRuns
 
+pytestmark = pytest.mark.slow
+
 RUNS, AGENTS = (142, 12) if os.environ.get("QUORATE_SOAK") else (36, 6)
 SEEDS = range(10 if os.environ.get("QUORATE_SOAK") else 1)
 ENDS_WITHIN_S = 8.0

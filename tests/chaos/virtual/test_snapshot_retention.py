@@ -10,6 +10,8 @@ from quorate.core.raft.progress import Progress
 from quorate.core.raft.snapshot_transfer import SnapshotSender
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 def leader_log_mib_after_a_receiver_died():
     """The settings keep 16 MiB of old entries, and 30 MB are written."""

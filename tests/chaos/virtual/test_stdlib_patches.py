@@ -21,6 +21,8 @@ from quorate.chaos.virtual import stdlib_patches
 from quorate.chaos.virtual.cluster import kinds_of, run
 from quorate.chaos.virtual.time import EPOCH_S
 
+pytestmark = pytest.mark.slow
+
 
 @dataclass
 class Stamp:

@@ -9,6 +9,8 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.catalog import Catalog
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("name", ["s", "é" * 23])
 def test_a_host_that_was_away_brings_nothing_back(name):

@@ -12,6 +12,8 @@ from quorate.consistency.ring.placement import ranking
 from quorate.core.errors import NotCommitted, QuorateError
 from tests.chaos.virtual.scenarios import cluster, followers, run_on_host
 
+pytestmark = pytest.mark.slow
+
 
 def started(seed: int) -> tuple[World, Machine]:
     """Three hosts that have found their leader."""

@@ -12,6 +12,8 @@ from quorate.chaos.virtual.run import Report, Run
 from quorate.consistency.guarantees import levels
 from tests.amounts import seed_batches
 
+pytestmark = pytest.mark.slow
+
 MUTANTS = virtual_mutants("stores")
 
 KNOWN: dict[str, tuple[int, tuple[str, ...]]] = {

@@ -18,6 +18,8 @@ from quorate.hosts.node.host import Host
 from tests.chaos.virtual.scenarios import cluster, followers, run_on_host
 from tests.chaos.virtual.scripted_mutants import STREAMS
 
+pytestmark = pytest.mark.slow
+
 PIECES = 2000
 AHEAD_PIECES = 64
 

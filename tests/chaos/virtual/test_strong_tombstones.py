@@ -15,6 +15,8 @@ from tests.consistency.store.sides import rejoin
 from tests.hosts.agents.state.state_cluster import Place
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 KEYS = [f"order/{number}" for number in range(12)]
 COLLECTED_S = 40
 

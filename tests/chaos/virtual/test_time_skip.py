@@ -14,7 +14,7 @@ from quorate.chaos.virtual.time import APPLICATION_CLOCKS, EventQueue
 from quorate.chaos.virtual.time_skip import APPLICATION_WAITS
 from tests.hosts.runs.hosts import pause
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=run)]
 
 HOUR, DAY = 3600, 86_400
 LATE_S = 2
@@ -158,6 +158,7 @@ async def alarms_fire_on_time(hosts, seed):
             assert [round(fired - at) for fired in FIRED[name]] in ([0], [1], [LATE_S]), name
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize(("hosts", "seed"), [(1, 0), (3, 1), (5, 2)])
 def test_every_kind_of_wait_ends_once_and_on_time(hosts, seed, caplog):
     run(alarms_fire_on_time(hosts, seed))

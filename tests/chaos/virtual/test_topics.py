@@ -9,6 +9,8 @@ from quorate.chaos.selftest.subjects.feature_subjects import TopicsSubject
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.run import Run
 
+pytestmark = pytest.mark.slow
+
 MUTANTS = virtual_mutants("topics")
 
 SEEDS = 200 if os.environ.get("QUORATE_SOAK") else 1

@@ -7,6 +7,8 @@ from quorate.consistency.replica.identity import ActorSelector
 from quorate.consistency.store import writes
 from tests.chaos.virtual.rollbacks import Hosts
 
+pytestmark = pytest.mark.slow
+
 SETTLE_S = 40
 
 
@@ -83,6 +85,7 @@ def restart_with_snapshot(hosts):
     return snapshot
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize(
     ("count", "replicas", "first"), [(3, 3, ""), (3, 3, "ac"), (3, 2, ""), (5, 3, ""), (5, 5, "a")]
 )

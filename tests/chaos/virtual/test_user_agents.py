@@ -12,6 +12,8 @@ from quorate.core.coordination.leases import Lease
 from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.testing.pytest_plugin import FAST
 
+pytestmark = pytest.mark.slow
+
 
 class Cart(quorate.Agent):
     async def add(self, sku, qty):

@@ -17,6 +17,8 @@ from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.core.errors import Unavailable
 from quorate.hosts.api.agent import Agent
 
+pytestmark = pytest.mark.slow
+
 
 def report_of(name, slowdown=4.0):
     options = draw(1, (name,), seconds=1.0, hosts=3, kinds=("kill",), per_s=2)

@@ -6,6 +6,8 @@ from quorate.chaos.workloads.catalogue import WORKLOADS, workload_of
 from quorate.chaos.workloads.workload import Workload
 from quorate.core.errors import UsageError
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_the_catalogue_names_classes_that_exist(name: str) -> None:

@@ -12,7 +12,7 @@ from quorate.hosts.agents.activation import failed_turns
 from quorate.hosts.agents.reminders import failure_counts
 from tests.combined.attempts.support import pause
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=run)]
 
 RETRY = Retry(3, delay=0.2, on=quorate.Unavailable)
 KINDS = ["at_least_once", "exactly_once", "local", "agent", "topic", "reminder", "down"]

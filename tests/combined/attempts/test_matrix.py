@@ -14,6 +14,8 @@ import quorate
 from tests.chaos.virtual.poison import Farm, real_wait
 from tests.hosts.node.operate.failures import failures as failures
 
+pytestmark = pytest.mark.slow
+
 RETRY = quorate.Retry(3, delay=0.2)
 LIMIT_S = 8
 """For one attempt."""

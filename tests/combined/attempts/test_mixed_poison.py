@@ -9,6 +9,8 @@ import quorate
 from quorate.core.group import crash_suspect_lock
 from tests.chaos.virtual.poison import Farm, real_wait, work
 
+pytestmark = pytest.mark.slow
+
 
 class Consumers(Farm):
     """Every host also works on a queue and belongs to a consumer group."""

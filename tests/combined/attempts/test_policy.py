@@ -12,6 +12,8 @@ from quorate.core.calls.retry_policy import RETRY_AFTER_MIN_S, after_failure
 from quorate.hosts.agents.model.durable_message import retry_fields
 from quorate.hosts.agents.reminders.retries import stored_retry
 
+pytestmark = pytest.mark.slow
+
 RETRY = Retry(3, delay=1, delay_max=60)
 OPEN = quorate.BreakerOpen("open", retry_after=7)
 

@@ -16,7 +16,7 @@ from tests.combined.attempts.support import (
 from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.scripted import EFFECTS, Scripted, fail, play, step, take_back
 
-pytestmark = pytest.mark.runner(1, run=play)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(1, run=play)]
 
 SLOW = quorate.Retry(3, delay=20, delay_max=20)
 
@@ -45,6 +45,7 @@ def check_attempts_survive(hosts, own):
     play(scenario, hosts)
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize(("hosts", "own"), [(1, False), (3, True), (5, False)])
 def test_a_step_keeps_its_attempts_and_its_backoff(hosts, own, monkeypatch):
     monkeypatch.setattr(Scripted, "fail_in_turn", fail_in_turn, raising=False)

@@ -11,6 +11,8 @@ from quorate.consistency.strong_plane import StrongPlane
 from tests.consistency.store.sides import feed, isolate, key_owned, pass_time, rejoin, running
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 EVENTUAL = {"consistency": "eventual"}
 HIDDEN = "level='linearizable' sees only strong writes"
 

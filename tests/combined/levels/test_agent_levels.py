@@ -11,6 +11,8 @@ from tests.combined.levels.test_adoption import HIDDEN
 from tests.consistency.store.sides import pass_time, rejoin
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 class Account(quorate.Agent):
     consistency = "strong"
@@ -158,6 +160,7 @@ async def late_write_reaches_a_non_owner(partition, has_weak_state):
         assert await agents.get("account").get("balance") == "late", "the merge is not read"
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("has_weak_state", [False, True])
 @pytest.mark.parametrize("partition", ["pause_minority", "split_brain"])
 def test_a_strong_read_on_a_non_owner_sees_late_writes(partition, has_weak_state):

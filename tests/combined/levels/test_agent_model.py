@@ -18,6 +18,8 @@ from tests.combined.levels.support import (
 from tests.consistency.store.sides import pass_time
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 TURNS = 50
 IDLE_S = 1.0
 OPERATIONS = (
@@ -178,6 +180,7 @@ async def compare_with_dict(size, seed):
                 draw_delays(cluster, rng)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("size", [1, 3, 5])
 def test_the_state_of_an_agent_behaves_like_a_dict(size, seed):

@@ -13,6 +13,8 @@ from tests.combined.levels.support import KEYS, SEEDS, uneven_cluster
 from tests.consistency.store.sides import pass_time
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 ROUNDS = 4
 CALLS = 10
 TIMEOUT = {"timeout": 2}

@@ -18,6 +18,8 @@ from tests.combined.levels.support import (
 from tests.consistency.store.sides import pass_time
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 CALLS = 120
 
 
@@ -126,6 +128,7 @@ async def compare_with_dict(size, seed):
             assert values == {key: caller.model.get(key) for key in KEYS}
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("size", [1, 3, 5])
 def test_a_strong_store_behaves_like_a_dict(size, seed):

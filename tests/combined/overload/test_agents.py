@@ -31,7 +31,7 @@ def with_agent(scenario, hosts=3, **conditions):
     return run(main())
 
 
-pytestmark = pytest.mark.runner(run=with_agent)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=with_agent)]
 
 
 def sustained(factor, turn_s=0.05, seconds=10):
@@ -47,6 +47,7 @@ def sustained(factor, turn_s=0.05, seconds=10):
     return scenario
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 @pytest.mark.parametrize("factor", [2, 10])
 def test_goodput_holds_and_calls_succeed_after_the_burst(hosts, factor):
@@ -152,6 +153,7 @@ async def test_a_job_that_calls_an_overloaded_agent_uses_no_attempt(agent, clust
     assert 1 < len(starts) < 12
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("direction", ["arguments", "results"])
 @pytest.mark.parametrize("factor", [2, 10])
 @pytest.mark.runner(run=with_agent, bytes_per_s=1000000.0, seed=1)

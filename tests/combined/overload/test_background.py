@@ -16,7 +16,7 @@ from quorate.hosts.agents.messaging import outgoing_message
 from tests.combined.overload.load import Worker, at_once, cluster_of, counted, outcome
 from tests.combined.overload.support import VALUE, on_follower
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=run)]
 OVERLOAD_S = 8
 """Longer than the default timeout."""
 

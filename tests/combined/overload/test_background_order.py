@@ -19,7 +19,7 @@ from quorate.hosts.agents.model.envelope import encode_call
 from tests.combined.overload.load import cluster_of, counted, offer, outcome
 from tests.combined.overload.test_clients import NarrowClient
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=run)]
 ON_HOSTS = pytest.mark.parametrize("hosts", [1, 3])
 LINES, TURN_S = 60, 0.25
 """Together three times the default timeout."""

@@ -13,6 +13,8 @@ from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.server.rpc.connection import CallHandler
 from tests.combined.overload.load import Worker, cluster_of, counted, offer
 
+pytestmark = pytest.mark.slow
+
 REPLY_BYTES, CAPACITY, TIMEOUT_S = 200_000, 10, 5
 CALLS = {
     "kv": ("group.read", ("linearizable", "kv_get", ("key", ""))),
@@ -70,6 +72,7 @@ def summary(outcomes):
     return counted((name if s <= limits_s.get(name, 0) else "late", s) for name, s in outcomes)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("factor", [2, 10])
 @pytest.mark.parametrize("kind", CALLS)
 @pytest.mark.runner(run=with_client)

@@ -12,6 +12,8 @@ from quorate.core.errors import Overloaded
 from quorate.hosts.agents.activation.activation import Activation
 from tests.combined.overload.load import Worker, cluster_of, counted, outcome
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_S = 5
 SEEDS = range(60 if os.environ.get("QUORATE_SOAK") else 12)
 SHAPES = ("slow start", "largest first", "rare slow calls", "pause")
@@ -68,6 +70,7 @@ async def violations(shape, hosts):
     return texts
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("hosts", [1, 3])
 @pytest.mark.parametrize("shape", SHAPES)
 def test_an_agent_keeps_up_with_the_plain_queue(shape, hosts):

@@ -11,7 +11,7 @@ from quorate.chaos.virtual.cluster import run
 from quorate.hosts.agents.activation.yielding import TurnGate
 from tests.combined.overload.load import at_once, cluster_of, counted, offer, outcome, slowest_s
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=run)]
 
 TURN_S = 0.012
 CAPACITY = 1 / TURN_S
@@ -101,6 +101,7 @@ def median_s(outcomes, name):
     return times[len(times) // 2]
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize(
     ("method", "agents", "factor"),
     [

@@ -15,6 +15,8 @@ from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.operations.problems import problem
 from tests.combined.overload.load import Worker, cluster_of
 
+pytestmark = pytest.mark.slow
+
 PLAIN = {OverloadTimeout: quorate.Overloaded, BreakerTimeout: quorate.BreakerOpen}
 CODECS = {
     "envelope or step row": lambda error: error_of(codec.loads(codec.dumps(error_parts(error)))),

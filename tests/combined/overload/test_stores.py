@@ -10,6 +10,8 @@ from quorate.consistency.store.admission import StoreBacklog
 from tests.combined.overload.load import at_once, counted, offer
 from tests.combined.overload.support import VALUE, on_follower
 
+pytestmark = pytest.mark.slow
+
 
 def burst_of(rate, **options):
     async def scenario(host, cluster):

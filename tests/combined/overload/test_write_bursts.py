@@ -8,6 +8,8 @@ import pytest
 from tests.combined.overload.load import at_once, counted
 from tests.combined.overload.support import VALUE, on_follower
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.runner(run=on_follower, hosts=1)
 async def test_strong_writes_of_any_total_size_wait(host, cluster, /):

@@ -25,6 +25,8 @@ from tests.combined.overload.load import (
 )
 from tests.combined.overload.support import VALUE, on_follower
 
+pytestmark = pytest.mark.slow
+
 WRITES = {
     "kv": lambda host, name, value: host.kv.namespace(name).put("key", value),
     "store": lambda host, name, value: host.store(name, consistency="eventual").put(
@@ -56,6 +58,7 @@ def beside_a_light_flow(write, factor):
     return scenario
 
 
+@pytest.mark.heavy_if(lambda factor: factor == 2)
 @pytest.mark.parametrize(("kind", "factor"), [*((kind, 10) for kind in WRITES), ("kv", 2)])
 def test_goodput_holds_and_other_flows_stay_quick(kind, factor):
     burst, after, light = on_follower(beside_a_light_flow(WRITES[kind], factor))

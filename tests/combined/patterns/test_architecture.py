@@ -8,6 +8,8 @@ import quorate
 from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 class Worker(quorate.Agent):
     mood = "fresh"

@@ -14,6 +14,8 @@ from tests.combined.timers.hosts import DAY_S, FAULTS, SkewedCluster
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 DURATION_S = 16
 LATE_S = 3
 ENDED = {}

@@ -12,6 +12,8 @@ from tests.combined.timers.hosts import DAY_S, FAULTS, SkewedCluster
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 EVERY_TWO_SECONDS = "*/2 * * * * *"
 HOUR_MS = 3_600_000
 

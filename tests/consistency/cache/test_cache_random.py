@@ -16,6 +16,8 @@ from quorate.core.machine import commands
 from tests.amounts import seed_batches
 from tests.consistency.cache.support import CacheHosts, begin, run_with_caches
 
+pytestmark = pytest.mark.slow
+
 SEEDS = 400 if os.environ.get("QUORATE_SOAK") else 30
 STEPS = 80
 ON_ITS_WAY_S = 0.05

@@ -19,6 +19,8 @@ from tests.consistency.check.history_builder import read as reads
 from tests.consistency.check.replicas import replicated, sessions
 from tests.consistency.check.simulated_systems import Plan, key_values, run
 
+pytestmark = pytest.mark.slow
+
 
 def line(**fields: Any) -> str:
     return json.dumps({"type": "invoke", "process": "a", "time": 1, "f": "read", **fields}) + "\n"

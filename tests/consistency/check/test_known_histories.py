@@ -7,6 +7,8 @@ from quorate.consistency.check.models import CHECKERS, Options, check
 from tests.consistency.check import known_graph, known_linear, known_weak
 from tests.consistency.check.history_builder import Case, history
 
+pytestmark = pytest.mark.slow
+
 CASES: list[Case] = [*known_linear.CASES, *known_graph.CASES, *known_weak.CASES]
 
 

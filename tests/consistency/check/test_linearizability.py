@@ -7,6 +7,7 @@ import os
 import time
 from random import Random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -25,6 +26,8 @@ from tests.consistency.check.simulated_systems import (
     run,
     stale_read,
 )
+
+pytestmark = pytest.mark.slow
 
 SOAK = os.environ.get("QUORATE_SOAK") == "1"
 SEEDS = st.integers(0, 1 << 30)

@@ -16,6 +16,8 @@ from quorate.consistency.check.verdict import Verdict
 from tests.consistency.check.replicas import bounded, replicated, sessions
 from tests.consistency.check.simulated_systems import Plan, lists, run
 
+pytestmark = pytest.mark.slow
+
 SOAK = os.environ.get("QUORATE_SOAK") == "1"
 SEEDS = st.integers(0, 1 << 30)
 few = settings(max_examples=2000 if SOAK else 60, deadline=None, derandomize=not SOAK)

@@ -14,6 +14,8 @@ from quorate.core.errors import Unreadable, UsageError
 from quorate.core.values.codec import Malformed, dumps, loads
 from tests.consistency.crdt.scenario import Scenario, real
 
+pytestmark = pytest.mark.slow
+
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
 EXAMPLES = 20_000 if SOAK else 120
 JUNK: list[Any] = [None, True, -1, 0, 1, 2, 7, 2**31, 2**63, 2**64, -(2**70), 1.5, "", "k", b""]

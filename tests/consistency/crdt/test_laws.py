@@ -10,6 +10,8 @@ from quorate.consistency.crdt import KINDS
 from tests.consistency.crdt.machine import machine_of
 from tests.consistency.crdt.scenario import real
 
+pytestmark = pytest.mark.slow
+
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
 EXAMPLES = 500 if SOAK else 12
 STEPS = 80 if SOAK else 30

@@ -12,6 +12,8 @@ from tests.consistency.crdt import mutants
 from tests.consistency.crdt.machine import machine_of
 from tests.consistency.crdt.scenario import LawBroken
 
+pytestmark = pytest.mark.slow
+
 MUTANTS = [
     found
     for _, found in inspect.getmembers(mutants, inspect.isclass)

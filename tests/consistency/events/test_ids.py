@@ -12,6 +12,8 @@ from tests.consistency.events.support import values
 from tests.consistency.store.sides import isolate, pass_time, rejoin, running
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 LEVELS = ("strong", "eventual")
 
 

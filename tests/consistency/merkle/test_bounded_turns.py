@@ -12,6 +12,8 @@ from quorate.consistency.replica.definitions import StoreDef
 from quorate.consistency.replica.key_states import StoreStates
 from tests.consistency.merkle.support import Split
 
+pytestmark = pytest.mark.slow
+
 TURN_MAX = {"scans": 1100, "bytes": 6 << 20, "loads": 3000, "settled": 1100, "hashes": 25_000}
 SHAPES = {
     "few keys": (1, 300, 10),

@@ -9,6 +9,8 @@ from quorate.consistency.merkle.exchange import ExchangeConfig
 from quorate.consistency.ring.placement import partition_of, point
 from tests.consistency.merkle.simulated_hosts import Pair
 
+pytestmark = pytest.mark.slow
+
 KIB, MIB = 1 << 10, 1 << 20
 KEYS = 1_000_000 if os.environ.get("QUORATE_SOAK") else 100_000
 

@@ -18,7 +18,7 @@ from quorate.consistency.check.jsonl import dump, load
 from quorate.consistency.check.models import check
 from tests.consistency.porcupine import building, simulated, systems
 
-pytestmark = pytest.mark.downloads
+pytestmark = pytest.mark.slow
 
 SOAK = os.environ.get("QUORATE_SOAK") == "1"
 SEEDS = 5000 if SOAK else 120

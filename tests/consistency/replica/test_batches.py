@@ -13,6 +13,8 @@ from quorate.consistency.replica.merge import StateMerger
 from quorate.core.errors import WrongType
 from tests.consistency.replica.replica_tools import ReplicaCluster
 
+pytestmark = pytest.mark.slow
+
 
 def history(seed: int) -> list[object]:
     """Run random updates with conflicts, deletions and collections, and return all outcomes."""

@@ -26,6 +26,8 @@ from tests.consistency.replica.replica_tools import ReplicaCluster
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 BUDGET_BYTES = 400_000
 TEXTS, CHARACTERS = 40, 600
 FILLS = {

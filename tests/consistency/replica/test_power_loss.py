@@ -17,6 +17,8 @@ from quorate.core.values import codec
 from tests.consistency.replica.support import Opened, Values, found_in
 from tests.core.storage.crash_images import Moment, crash_images, record_commits
 
+pytestmark = pytest.mark.slow
+
 TURNS = 40
 IMAGES_PER_COMMIT = 80 if os.environ.get("QUORATE_SOAK") == "1" else 8
 

@@ -11,6 +11,8 @@ from quorate.consistency.ring.placement import Ring
 from quorate.consistency.ring.ports import HostReport
 from quorate.core.errors import UsageError
 
+pytestmark = pytest.mark.slow
+
 CONFIG = CoordinatorConfig()
 
 

@@ -13,6 +13,8 @@ from quorate.consistency.ring.shard_release import ShardRelease
 from quorate.core.errors import UsageError
 from tests.consistency.ring.simulated_cluster import STORE, Cluster
 
+pytestmark = pytest.mark.slow
+
 KIB, MIB = 1 << 10, 1 << 20
 
 
@@ -56,6 +58,7 @@ def test_a_host_joins_and_gets_its_share_and_no_more() -> None:
     assert cluster.network.bytes["ae"] - before < 600 * 80 * 4
 
 
+@pytest.mark.heavy_if(lambda seed: seed > 0)
 @pytest.mark.parametrize("seed", range(3))
 def test_writes_go_on_while_hosts_come_and_leave(seed: int) -> None:
     cluster = Cluster(seed=seed)

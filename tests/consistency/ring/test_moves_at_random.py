@@ -12,6 +12,8 @@ import pytest
 from quorate.consistency.ring.rebalancer import RebalancerConfig
 from tests.consistency.ring.simulated_cluster import STORE, Cluster
 
+pytestmark = pytest.mark.slow
+
 SEEDS = range(100 if os.environ.get("QUORATE_SOAK") else 4)
 CONFIG = RebalancerConfig(anti_entropy_s=6.0, dead_after_s=20.0)
 
@@ -99,6 +101,7 @@ class Nemesis:
         return set(waiting) <= set(self.drained)
 
 
+@pytest.mark.heavy_if(lambda seed: seed > 0)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_whatever_happens_every_key_ends_with_its_owners(seed: int) -> None:
     nemesis = Nemesis(seed)

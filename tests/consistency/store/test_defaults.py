@@ -11,6 +11,8 @@ from quorate.consistency.store import adoption
 from tests.consistency.store.sides import isolate, key_owned, pass_time, rejoin, running
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 def now():
     return asyncio.get_running_loop().time()

@@ -20,6 +20,8 @@ from quorate.core.values import codec
 from tests.consistency.store.conftest import StoreCluster
 from tests.core.values.any_value import VALUES, comparable
 
+pytestmark = pytest.mark.slow
+
 EXAMPLES = 300 if os.environ.get("QUORATE_SOAK") else 25
 EntryPoint = Callable[[Host, Host, str, Any], Awaitable[Any]]
 """(where it goes in, where it comes out, a fresh name, the value) -> what comes out."""

@@ -12,6 +12,8 @@ from quorate.consistency.store.shadowed_values import ShadowedValues
 from tests.consistency.store.sides import feed, isolate, key_owned, pass_time, rejoin, running
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 CRDTS = {
     "g_counter": lambda handle, n: handle.increment(n),
     "pn_counter": lambda handle, n: handle.increment(n),

@@ -55,7 +55,7 @@ def play(scenario: Callable[[Scene], Awaitable[None]], **options: Any) -> None:
     run_scenario(whole())
 
 
-pytestmark = pytest.mark.runner(run=play)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=play)]
 
 
 @pytest.mark.parametrize("level", ["local", "session"])

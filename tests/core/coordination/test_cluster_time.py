@@ -44,7 +44,7 @@ def on_own_clocks(test, count, wrong=()):
     run_scenario(scenario())
 
 
-pytestmark = pytest.mark.runner(run=on_own_clocks, forward=["count"])
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=on_own_clocks, forward=["count"])]
 
 
 def clock(cluster, host):
@@ -127,6 +127,7 @@ def one_wrong_clock(wrong, seconds, moment):
     on_own_clocks(test, 3, [(wrong, seconds)] if moment == "bootstrap" else ())
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("moment", ["bootstrap", "running", "restart"])
 @pytest.mark.parametrize("seconds", [YEAR_S, -YEAR_S])
 @pytest.mark.parametrize("wrong", "abc")

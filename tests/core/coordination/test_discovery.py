@@ -20,6 +20,8 @@ from quorate.core.group.watch import Watch
 from quorate.core.machine import commands
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 def on_three(test):
     async def scenario():

@@ -21,6 +21,8 @@ from tests.core.coordination.fence_support import deafen, lost_context, revoke
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST
 
+pytestmark = pytest.mark.slow
+
 
 def hosts(count=1, **settings):
     return VirtualCluster.local(count, **FAST, **settings)

@@ -18,6 +18,8 @@ from quorate.hosts.node.disk_space import data_growth
 from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, heal, scenario
 
+pytestmark = pytest.mark.slow
+
 caller = ContextVar("caller", default=None)
 
 
@@ -309,6 +311,7 @@ async def test_a_burst_with_retries_may_outlast_the_default_timeout(cluster, a, 
     assert sorted(await b.kv.get("k")) == list(range(-1, 500))
 
 
+@pytest.mark.heavy(covered_by="test_a_burst_with_retries_may_outlast_the_default_timeout")
 @scenario()
 async def test_bursts_with_retries_on_all_hosts_are_not_refused(cluster, a, b, c):
     await pause(1)

@@ -41,7 +41,7 @@ def on_hosts(story, count):
     run_scenario(scenario())
 
 
-pytestmark = pytest.mark.runner(3, run=on_hosts)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(3, run=on_hosts)]
 
 
 async def nothing_is_left(cluster):

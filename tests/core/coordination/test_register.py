@@ -18,6 +18,8 @@ from tests.core.coordination.test_discovery import (
 )
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 @on_three
 async def test_names_share_a_lease_and_return_after_a_pause(cluster, a, b, c):

@@ -17,6 +17,8 @@ from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, heal
 from tests.scenarios import FAST
 
+pytestmark = pytest.mark.slow
+
 
 class Updates:
     """Records what each call's function returned last, and compares that with the key's history."""

@@ -2,6 +2,7 @@
 
 from random import Random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -10,6 +11,8 @@ from tests.amounts import amount, seed_batches
 from tests.core.machine.support import (
     check_agents,
 )
+
+pytestmark = pytest.mark.slow
 
 
 @given(st.randoms(use_true_random=False))

@@ -17,6 +17,8 @@ from quorate.core.values import codec
 from tests.core.machine.harness import MachineHarness
 from tests.core.machine.properties import random_log
 
+pytestmark = pytest.mark.slow
+
 BIG = limits.VALUE_BYTES_MAX + 1
 LONG = "k" * (limits.KEY_BYTES_MAX + 1)
 

@@ -19,6 +19,8 @@ from quorate.core.machine.store import JOBS
 from tests.core.machine.dict_store import DictStore
 from tests.core.machine.harness import MachineHarness
 
+pytestmark = pytest.mark.slow
+
 NOW = 1000
 _takers = count(1)
 

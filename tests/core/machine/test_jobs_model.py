@@ -16,6 +16,8 @@ from tests.amounts import amount
 from tests.core.machine.harness import MachineHarness
 from tests.core.machine.job_model import ModelQueue, expire_takes
 
+pytestmark = pytest.mark.slow
+
 NAMES = ("q", "q!")
 VALUES = (b"", b"small", bytes(2000))
 REPORTS = (

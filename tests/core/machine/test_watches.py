@@ -14,6 +14,8 @@ from quorate.core.machine import commands as c
 from quorate.core.machine import watch_history
 from tests.core.machine.harness import MachineHarness
 
+pytestmark = pytest.mark.slow
+
 
 def test_live_watchers_do_not_touch_the_store() -> None:
     harness = MachineHarness()

@@ -13,6 +13,8 @@ from quorate.core.raft.node_state import LEADER, NodeState
 from tests.chaos.virtual.rollbacks import Hosts
 from tests.core.raft.mutation import edit_method
 
+pytestmark = pytest.mark.slow
+
 
 def reunite_with_deposed_leader(hosts, is_removing=False):
     """Return a deposed leader, a restored host that completes its majority, and the stopped rest.

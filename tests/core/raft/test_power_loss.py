@@ -25,6 +25,8 @@ from quorate.core.values import codec
 from tests.core.storage.crash_images import CrashImage, Moment, crash_images, record_commits
 from tests.core.storage.storage_tools import ThreadInbox
 
+pytestmark = pytest.mark.slow
+
 FLUSHES = 45
 IMAGES_PER_FLUSH = 140 if os.environ.get("QUORATE_SOAK") == "1" else 14
 Seen = Any

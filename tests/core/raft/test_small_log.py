@@ -12,6 +12,8 @@ from quorate.core.raft import journal_buffer
 from quorate.core.raft.journal import TABLES, Journal
 from tests.core.storage.storage_tools import Bench, lmdb_bench
 
+pytestmark = pytest.mark.slow
+
 MAP_BYTES = 1 << 20
 
 

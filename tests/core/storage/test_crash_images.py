@@ -22,6 +22,8 @@ from tests.core.storage.crash_images import (
 )
 from tests.core.storage.storage_tools import Bench, lmdb_bench
 
+pytestmark = pytest.mark.slow
+
 State = dict[tuple[str, bytes], bytes]
 
 IMAGES = 10_000 if os.environ.get("QUORATE_SOAK") == "1" else 1_080

@@ -20,6 +20,8 @@ from quorate.core.storage.lmdb_reader import LmdbReader
 from tests.core.storage.snapshot_hosts import FileSite, send
 from tests.core.storage.storage_tools import TABLES, Bench, lmdb_bench
 
+pytestmark = pytest.mark.slow
+
 SECTOR = 512
 CASES = 20_000 if os.environ.get("QUORATE_SOAK") else 150
 Model = dict[str, dict[bytes, bytes]]

@@ -20,6 +20,8 @@ from quorate.core.storage.folder import DATA_FILE, LOCK_FILE
 from tests.core.storage import limited
 from tests.core.storage.storage_tools import lmdb_bench
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).resolve().parents[3]
 
 

@@ -21,6 +21,8 @@ from quorate.core.storage.redo_records import BLOCK_BYTES
 from tests.core.storage.crash_images import SECTOR_BYTES
 from tests.core.storage.storage_tools import TABLES, lmdb_bench, redo_bench
 
+pytestmark = pytest.mark.slow
+
 SEEDS = range(40 if os.environ.get("QUORATE_SOAK") == "1" else 2)
 
 

@@ -17,6 +17,8 @@ from quorate.core.storage.rewrite import Rewrite
 from quorate.core.storage.rollback_detection import RollbackDetector
 from tests.core.storage.storage_tools import lmdb_bench, redo_bench
 
+pytestmark = pytest.mark.slow
+
 STEPS = ("_copy", "_on_copied", "_begin", "_catch_up", "_replay", "_rename", "_on_renamed", "_end")
 
 

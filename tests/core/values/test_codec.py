@@ -15,6 +15,8 @@ from quorate.core.errors import UsageError
 from quorate.core.values import codec
 from tests.amounts import amount
 
+pytestmark = pytest.mark.slow
+
 SCALARS = (
     st.none()
     | st.booleans()

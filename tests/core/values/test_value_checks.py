@@ -20,6 +20,8 @@ from quorate.core.values.value_checks import VALUE_DEPTH_MAX, check_size
 from tests.amounts import amount
 from tests.core.values.any_value import VALUES, comparable, nested
 
+pytestmark = pytest.mark.slow
+
 NOON = dt.datetime(2026, 1, 1, 12, tzinfo=dt.UTC)
 HALF_A_MINUTE = dt.timezone(dt.timedelta(seconds=30))
 

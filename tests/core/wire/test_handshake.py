@@ -24,6 +24,8 @@ from quorate.core.wire.handshake import (
 )
 from quorate.core.wire.peer_metadata import checked
 
+pytestmark = pytest.mark.slow
+
 SECRET = SharedSecret(b"0123456789abcdef")
 A = LocalIdentity("a", "tests", b"A" * 16, SECRET)
 B = LocalIdentity("b", "tests", b"B" * 16, SECRET)

@@ -15,6 +15,8 @@ from quorate.hosts.queues.capacity import Capacity
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 TTL_S = 2
 
 
@@ -108,6 +110,7 @@ async def share_a_prefetch(seed):
     return peak, sorted(done)
 
 
+@pytest.mark.heavy_if(lambda seed: seed > 0)
 @pytest.mark.parametrize("seed", range(4))
 def test_queues_share_the_prefetch_count(seed):
     assert run_scenario(share_a_prefetch(seed)) == (2, list(range(60)))

@@ -14,6 +14,8 @@ import quorate.celery
 from quorate.hosts.adapters.celery import options, private_api
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.slow
+
 URL = "quorate://a:1"
 WORKING_SETTINGS = """broker_url broker_read_url broker_write_url broker_transport broker_host
     broker_password broker_use_ssl broker_transport_options broker_failover_strategy

@@ -24,7 +24,7 @@ from tests.hosts.adapters.support import (
     save,
 )
 
-pytestmark = pytest.mark.quorate(hosts=1, virtual=True)
+pytestmark = [pytest.mark.slow, pytest.mark.quorate(hosts=1, virtual=True)]
 
 
 async def values_of(saver, config):

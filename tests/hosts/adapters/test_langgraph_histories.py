@@ -30,7 +30,7 @@ from tests.hosts.adapters.support import (
     save,
 )
 
-pytestmark = pytest.mark.quorate(hosts=1, virtual=True)
+pytestmark = [pytest.mark.slow, pytest.mark.quorate(hosts=1, virtual=True)]
 SEEDS = range(100 if os.environ.get("QUORATE_SOAK") == "1" else 5)
 
 
@@ -149,6 +149,7 @@ async def compare(host, seed, turns=14):
     await check_no_chunk_is_lost_or_leaked(host)
 
 
+@pytest.mark.heavy_if(lambda seed: seed > 1)
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_a_random_history_agrees_with_the_in_memory_saver(host, seed):
     await compare(host, seed)

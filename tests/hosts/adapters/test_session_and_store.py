@@ -28,7 +28,7 @@ def on_hosts(story: Callable[..., Awaitable[None]], count: int) -> None:
     run_scenario(whole())
 
 
-pytestmark = pytest.mark.runner(1, run=on_hosts)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(1, run=on_hosts)]
 
 
 async def elapse(seconds: float) -> None:

@@ -10,6 +10,8 @@ import pytest
 from quorate.hosts.adapters.versions import check_framework
 from tests.tidy.source import ROOT
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def _framework(tmp_path, monkeypatch):

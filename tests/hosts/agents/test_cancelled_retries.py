@@ -7,6 +7,8 @@ import pytest
 
 import quorate
 
+pytestmark = pytest.mark.slow
+
 
 class Till(quorate.Agent):
     mailbox_messages_max = 1

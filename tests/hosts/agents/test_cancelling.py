@@ -10,7 +10,7 @@ from quorate.core.errors import Cancelled, OutcomeUnknown, Timeout, UsageError
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Worker
 
-pytestmark = pytest.mark.runner(fixture="harness")
+pytestmark = [pytest.mark.slow, pytest.mark.runner(fixture="harness")]
 
 
 async def start(harness: AgentCluster, at: str) -> tuple[Any, Any]:

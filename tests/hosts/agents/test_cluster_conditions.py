@@ -11,6 +11,8 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.faults import slow_disk
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 FAULT_S = 8.0
 LINK_BYTES_PER_S = 300_000
 VALUE_BYTES = 30_000
@@ -150,6 +152,7 @@ async def overload(cluster, rng):
             await pause(1 / per_s)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("fault", [slow_disks, overload])
 @pytest.mark.parametrize("hosts", [1, 5])
 async def test_runs_jobs_schedules_and_owners_work_under_faults(hosts, fault, seed=0):

@@ -20,6 +20,8 @@ from quorate.hosts.api.agents import Agents
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 class Cart(quorate.Agent):
     async def add(self) -> None:

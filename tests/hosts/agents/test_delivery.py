@@ -12,7 +12,7 @@ from quorate.core.machine.write_batch import AGENT_MESSAGES
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Clerk
 
-pytestmark = pytest.mark.runner(fixture="harness")
+pytestmark = [pytest.mark.slow, pytest.mark.runner(fixture="harness")]
 
 
 async def start(harness: AgentCluster, at: str) -> Any:

@@ -15,6 +15,8 @@ from tests.core.values.any_value import VALUES, comparable
 from tests.hosts.agents.conftest import AgentCluster
 from tests.hosts.agents.sample_agents import Keeper
 
+pytestmark = pytest.mark.slow
+
 EXAMPLES = 300 if os.environ.get("QUORATE_SOAK") else 20
 
 

@@ -10,6 +10,8 @@ from quorate.core import errors
 from quorate.core.errors import AgentError, LimitExceeded, Moved, UsageError
 from quorate.hosts.agents.model import envelope as wire
 
+pytestmark = pytest.mark.slow
+
 ASK: list[Any] = [wire.ASK, 7, "cart", 3, "add", b"\x81\x80", "", 0, [], 5000, None]
 GOOD = [
     ASK,

@@ -22,6 +22,8 @@ from quorate.hosts.user_code.failures import as_agent_error
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 class Reason(enum.Enum):
     FUNDS = "funds"
@@ -245,6 +247,7 @@ async def buy_on(hosts):
         assert SEEN.count("paid") == 6
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 def test_through_a_call_a_step_a_replay_and_a_run(hosts):
     run_scenario(buy_on(hosts))

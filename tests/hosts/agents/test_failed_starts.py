@@ -18,6 +18,8 @@ from quorate.hosts.api.supervisor import Keeper
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 class Script:
     """What the starts of `Db` do, and when they began."""

@@ -14,6 +14,8 @@ from quorate.hosts.server.rpc.connection import CallHandler
 from tests.combined.overload.load import cluster_of
 from tests.hosts.client.frame_support import replies
 
+pytestmark = pytest.mark.slow
+
 sleep = asyncio.sleep  # tidy-ok: in virtual time
 printed = []
 

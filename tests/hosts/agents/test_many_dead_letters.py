@@ -15,6 +15,8 @@ from quorate.hosts.server.rpc import agents as rpc
 from tests.async_tests import run_test
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 LETTERS = 600
 
 

@@ -63,7 +63,7 @@ def incompressible(monkeypatch):
     monkeypatch.setattr(envelope_batcher, "packed", lambda batch: None)
 
 
-pytestmark = pytest.mark.usefixtures("incompressible")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("incompressible")]
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
@@ -155,6 +155,7 @@ async def test_an_ask_that_finds_no_room_is_refused_at_its_deadline():
         assert handled == ["first", *range(8)]
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.usefixtures("small_mailbox")
 @pytest.mark.parametrize("to", ["a", "c"])
 @pytest.mark.parametrize("after_s", [0.3, 1, 2.1])

@@ -17,6 +17,8 @@ from quorate.hosts.agents.partition.minority import Minority, MinorityReport
 from quorate.hosts.agents.state import progress
 from tests.async_tests import run_test
 
+pytestmark = pytest.mark.slow
+
 
 class Till(quorate.Agent):
     partition = "split_brain"
@@ -185,6 +187,7 @@ async def test_an_agent_that_is_passivated_in_the_minority_answers_again_and_has
         assert await partition.till("a").sold() == 4
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("listeners", ["d", "e", "de"])
 @pytest.mark.parametrize("own_host", ["d", "e"])
 async def test_two_hosts_of_five_keep_using_one_instance(own_host, listeners):
@@ -201,6 +204,7 @@ async def test_two_hosts_of_five_keep_using_one_instance(own_host, listeners):
         assert await partition.till("a").sold() == 7
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("listeners", ["d", "e", "de"])
 @pytest.mark.parametrize("own_host", ["d", "e"])
 async def test_hosts_that_know_different_placements_answer_after_passivation(own_host, listeners):

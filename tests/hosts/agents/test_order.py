@@ -17,6 +17,8 @@ from quorate.hosts.agents.messaging.tell_queues import TellQueues
 from quorate.hosts.agents.migration.target import MigrationTarget
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
 
+pytestmark = pytest.mark.slow
+
 sleep = asyncio.sleep  # tidy-ok: in virtual time
 handled, failures = [], {}
 KINDS = ("ask", "at_most_once", "at_least_once", "exactly_once")

@@ -19,6 +19,8 @@ from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 class Checkout(quorate.Agent):
     async def pay(self) -> None:

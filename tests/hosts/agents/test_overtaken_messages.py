@@ -10,6 +10,8 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.messaging.inbox import Inbox
 from tests.scenarios import FAST
 
+pytestmark = pytest.mark.slow
+
 
 class Notebook(quorate.Agent):
     consistency = "strong"

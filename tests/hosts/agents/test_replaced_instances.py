@@ -11,6 +11,8 @@ from quorate.core.coordination import txn as dsl
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.outbox import Outbox
 
+pytestmark = pytest.mark.slow
+
 sleep = asyncio.sleep  # tidy-ok: in virtual time
 hosts, events, actions = {}, {}, {}
 received, tasks = [], []

@@ -14,6 +14,8 @@ from quorate.hosts.agents.reminders.delivery import Deliveries
 from tests.async_tests import run_test
 from tests.hosts.runs.hosts import one_on_b, pause
 
+pytestmark = pytest.mark.slow
+
 
 class Database:
     error: Exception | None
@@ -81,6 +83,7 @@ async def seconds_until_refused(call):
 # --- pending work ---------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("loses_host", [False, True])
 @pytest.mark.parametrize("work", ["reminder", "topic", "exactly_once", "at_least_once"])
 @pytest.mark.runner(run=run_for_hours)
@@ -138,6 +141,7 @@ async def test_pending_work_does_not_restart_a_supervised_agent(monkeypatch):
 # --- callers --------------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("caller", "abc")
 @pytest.mark.parametrize(("connect_s", "timeout"), [(0, 0.5), (20, 1), (20, 10)])
 async def test_callers_get_start_failed_while_the_activation_fails(caller, connect_s, timeout):

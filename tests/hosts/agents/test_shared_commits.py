@@ -12,6 +12,8 @@ from quorate.core import errors
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.state.commit import Committer
 
+pytestmark = pytest.mark.slow
+
 sleep = asyncio.sleep  # tidy-ok: in virtual time
 received, actions = [], {}
 

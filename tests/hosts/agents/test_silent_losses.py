@@ -15,6 +15,8 @@ from quorate.hosts.runs.rows import RunRow
 from tests.async_tests import run_test
 from tests.hosts.runs.hosts import one_on_b, pause
 
+pytestmark = pytest.mark.slow
+
 OUTAGE: list[Exception] = []
 UNDONE: list[str] = []
 

@@ -16,7 +16,7 @@ from quorate.hosts.agents.model import envelope as wire
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Day, Writer
 
-pytestmark = pytest.mark.runner(fixture="harness")
+pytestmark = [pytest.mark.slow, pytest.mark.runner(fixture="harness")]
 
 PIECES = 10_000
 

@@ -14,7 +14,7 @@ from tests.hosts.agents.conftest import AgentCluster, settle, until
 from tests.hosts.agents.sample_agents import Scribe, Writer
 from tests.scenarios import FAST, run_scenario
 
-pytestmark = pytest.mark.runner(fixture="harness")
+pytestmark = [pytest.mark.slow, pytest.mark.runner(fixture="harness")]
 
 METHODS = ["slow", "read_aloud"]
 """An exclusive turn, and a shared one."""

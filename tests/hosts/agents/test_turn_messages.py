@@ -18,6 +18,8 @@ from quorate.hosts.api import agent_service
 from quorate.hosts.queues import outbox
 from tests.async_tests import run_test
 
+pytestmark = pytest.mark.slow
+
 sleep = asyncio.sleep  # tidy-ok: in virtual time
 script = []
 attempts = []

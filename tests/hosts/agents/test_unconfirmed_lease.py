@@ -12,7 +12,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.outbox import Outbox
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=run)]
 
 DOUBT_S = 2.0
 """After this long without a confirmation, the lease is in doubt."""

@@ -21,6 +21,8 @@ from tests.hosts.ai.models import ASKED, PAID, PARROT, pay
 from tests.hosts.runs.hosts import one_on_b
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 async def look() -> str:
     return "tea"

@@ -17,6 +17,8 @@ from tests.hosts.ai.models import ASKED, PAID, PARROT, pay
 from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 PAY = 'call pay {"cents": 500}'
 
 

@@ -14,6 +14,8 @@ from tests.hosts.ai.models import PARROT
 from tests.hosts.ai.web_support import Parrot
 from tests.hosts.runs.hosts import one_on_b, pause
 
+pytestmark = pytest.mark.slow
+
 PAY = 'call pay {"cents": 5}'
 LONG = "word " * 100
 PROMPT_S = 0.5

@@ -13,6 +13,8 @@ from tests.hosts.ai.models import ASKED
 from tests.hosts.ai.support import Parrot, Till, texts
 from tests.hosts.runs.hosts import one_on_b, pause
 
+pytestmark = pytest.mark.slow
+
 
 class City(BaseModel):
     name: str

@@ -2,11 +2,15 @@
 
 import asyncio
 
+import pytest
+
 import quorate
 from quorate.ai import Chat
 from tests.hosts.ai.models import ASKED, PAID, PARROT
 from tests.hosts.ai.support import texts
 from tests.hosts.runs.hosts import one_on_b, pause
+
+pytestmark = pytest.mark.slow
 
 
 async def pay(cents: int) -> str:

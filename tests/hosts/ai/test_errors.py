@@ -23,6 +23,8 @@ from tests.hosts.ai.models import ASKED, PAID, pay
 from tests.hosts.ai.web_support import served
 from tests.hosts.runs.hosts import one_on_b, pause
 
+pytestmark = pytest.mark.slow
+
 PHOTO = BinaryContent(b"photo", media_type="image/png")
 UNREADABLE = BinaryContent(b"poison", media_type="image/png")
 FAULTS = {}

@@ -18,6 +18,8 @@ from tests.hosts.ai.models import ASKED, PARROT, pay
 from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 async def slow(cents: int) -> str:
     await pause(1)

@@ -22,6 +22,8 @@ from tests.hosts.ai.support import LLAMA_CPP, WINDOW_CHARS, Small, streamed, sum
 from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 class Cramped(Small):
     state_bytes_max = 20_000

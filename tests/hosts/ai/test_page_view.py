@@ -18,6 +18,8 @@ from tests.hosts.ai.models import ASKED, pay
 from tests.hosts.ai.web_support import Parrot, served
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 both_protocols = pytest.mark.parametrize("kind", [Vercel, AgUi])
 
 

@@ -20,6 +20,8 @@ from tests.hosts.ai.models import ASKED, PARROT
 from tests.hosts.ai.web_support import served
 from tests.hosts.runs.hosts import one_on_b, pause
 
+pytestmark = pytest.mark.slow
+
 PROSE = " ".join(topics["objects"].split())[:3000]
 TOKENS = re.findall(r" ?\w{1,5}|.", PROSE)
 
@@ -223,6 +225,7 @@ async def stored_bytes(gap_s, *, kills=False):
         return sum(len(row.key) + len(row.value) + 50 for row in rows)  # 50 for its header
 
 
+@pytest.mark.heavy_if(lambda gap_s: gap_s == 0.02)
 @pytest.mark.parametrize(("gap_s", "kills"), [(0.001, False), (0.02, False), (0.06, True)])
 async def test_a_finished_run_is_below_five_times_its_answer(gap_s, kills):
     assert await stored_bytes(gap_s, kills=kills) < 5 * len(PROSE)

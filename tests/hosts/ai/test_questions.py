@@ -18,6 +18,8 @@ from tests.hosts.ai.support import Till, texts
 from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 def picture(size_bytes, fill=b"\xff"):
     return BinaryContent(fill * size_bytes, media_type="image/png")

@@ -16,6 +16,8 @@ from tests.hosts.ai.web_support import served
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 AGAIN = {"trigger": "regenerate-message"}
 
 

@@ -25,6 +25,8 @@ from tests.hosts.ai.drawn_answers import SCRIPTS, SECRET, draw_question, plain_q
 from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 DEFAULT_SEEDS = "0:200" if os.environ.get("QUORATE_SOAK") else "0:3"
 SEEDS = range(*map(int, os.environ.get("QUORATE_CHATS", DEFAULT_SEEDS).split(":")))
 CHATS = (*[drawn_answers.TextChat] * 2, drawn_answers.ToolOutputChat, drawn_answers.PromptedChat)
@@ -192,6 +194,7 @@ async def converse(node, protocol, seed, cls=None, play=lambda user, host: user.
             print(cls.__name__, *(f"{key}: {script}" for key, script in SCRIPTS.items()), sep="\n")
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("protocol", ["vercel-ai", "ag-ui"])
 def test_a_reloaded_page_equals_the_live_one(node, protocol, seed):
@@ -227,6 +230,7 @@ async def stop_ever_later(monkeypatch, user, host):
     assert set(is_whole) == {False, True}, "stops must arrive before and after the commit"
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("cls", CHATS[1:])
 @pytest.mark.parametrize("protocol", ["vercel-ai", "ag-ui"])
 def test_a_stop_that_comes_too_late_leaves_the_answer_whole(node, protocol, cls, monkeypatch):

@@ -21,6 +21,8 @@ from tests.hosts.ai.support import texts
 from tests.hosts.ai.web_support import served
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 both_protocols = pytest.mark.parametrize("kind", [Vercel, AgUi])
 
 
@@ -102,6 +104,7 @@ async def test_an_interrupted_call_outlasts_an_edit():
         assert UNKNOWN.content in (await texts(chat))[1]
 
 
+@pytest.mark.heavy_combinations
 @both_protocols
 @pytest.mark.parametrize("reload", ["never", "during", "after", "of an earlier release"])
 async def test_a_browser_replaces_once_for_each_action(kind, reload, monkeypatch):

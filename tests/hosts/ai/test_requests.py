@@ -27,6 +27,8 @@ from tests.hosts.ai.web_support import served
 from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 def recording(headers=None, *, is_down=False):
     async def respond(messages, info):

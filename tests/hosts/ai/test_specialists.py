@@ -18,6 +18,8 @@ from tests.hosts.ai.models import ASKED, PAID, PARROT, pay
 from tests.hosts.ai.web_support import served
 from tests.hosts.runs.hosts import one_on_b, pause
 
+pytestmark = pytest.mark.slow
+
 PAY = 'call pay {"cents": 5}'
 
 

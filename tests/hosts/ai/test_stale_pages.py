@@ -13,6 +13,8 @@ from tests.hosts.ai.support import texts
 from tests.hosts.ai.web_support import Parrot, served
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 both_protocols = pytest.mark.parametrize("kind", [Vercel, AgUi])
 
 
@@ -46,6 +48,7 @@ async def test_regenerate_without_a_message_id_means_the_last_answer():
         assert await questions(chat) == ["a"]
 
 
+@pytest.mark.heavy_combinations
 @both_protocols
 @pytest.mark.parametrize("action", ["edit", "regenerate"])
 @pytest.mark.parametrize("other_tab", ["asks", "is asking", "regenerates", "only reads"])
@@ -94,6 +97,7 @@ async def test_an_ag_ui_page_that_numbers_its_messages_loses_none():
         assert await questions(chat) == ["a", "B"]
 
 
+@pytest.mark.heavy_combinations
 @both_protocols
 @pytest.mark.parametrize("delay_s", [0, 0.002, 0.01, 0.02, 0.04, 0.3])
 @pytest.mark.parametrize("chat_id", ["one", "new"])

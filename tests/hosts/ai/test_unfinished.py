@@ -19,6 +19,8 @@ from tests.hosts.ai.models import ASKED, PAID, pay
 from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 BROKEN = set()
 
 

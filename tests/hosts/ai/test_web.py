@@ -22,7 +22,7 @@ from tests.hosts.ai.web_support import Parrot, served
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import run_scenario
 
-pytestmark = pytest.mark.parametrize("kind", [Vercel, AgUi])
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("kind", [Vercel, AgUi])]
 YES, NO = {"approved": True}, {"approved": False, "reason": "too much"}
 
 

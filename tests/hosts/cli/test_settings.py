@@ -11,6 +11,8 @@ from quorate.core.errors import ConfigError
 from quorate.hosts.cli.parser import build
 from quorate.hosts.cli.settings import gather, read_secret, secret_files
 
+pytestmark = pytest.mark.slow
+
 TOKEN = "a-token-of-enough-letters"
 
 

@@ -38,6 +38,7 @@ async def restart(cluster: quorate.Cluster, host_id: str) -> None:
     await host.agents.ready(60)
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize("size", [1, 3, 5])
 @scenario
 async def test_a_rolling_restart_causes_no_error(size: int) -> None:

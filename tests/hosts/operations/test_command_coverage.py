@@ -26,6 +26,8 @@ from quorate.hosts.server.rpc.connection import CALLS
 from tests.core.machine.dict_store import DictStore
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[3]
 NS, ID = "namespace", bytes(16)
 PUT = commands.put("k", b"v", ns=NS)

@@ -23,6 +23,8 @@ from quorate.hosts.operations.operation import Operation
 from quorate.hosts.server.rpc.connection import CALLS
 from tests.readme import api
 
+pytestmark = pytest.mark.slow
+
 OPERATIONS = table.operations()
 EXPORTED = "Host KV Registry Store Runs Run Queue Job Topic TopicWatch"
 CLASSES = {

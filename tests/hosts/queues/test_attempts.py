@@ -16,6 +16,8 @@ from tests.hosts.queues.support import now, on_three_hosts
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 @on_three_hosts
 async def test_the_kind_of_error_decides_how_a_job_is_retried(cluster, beside):

@@ -15,6 +15,8 @@ from quorate.core.machine.jobs.job_rows import JobRow
 from quorate.hosts.queues import queue
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 def stages(names, calls, seconds=0):
     """Return a function for each letter. "L" is a lambda."""
@@ -341,6 +343,7 @@ async def generated_deploy(seed):
     assert not is_waiting or [name for name in new if name in old] != old, (old, new)
 
 
+@pytest.mark.heavy_if(lambda seed: seed >= 5)
 @pytest.mark.parametrize("seed", range(30))
 def test_a_generated_deploy_repeats_and_skips_no_stage(seed):
     run(generated_deploy(seed))

@@ -13,6 +13,8 @@ from quorate.hosts.queues.waits import Waits
 from tests.hosts.queues.support import fails_if, now, on_three_hosts, roles, with_and_without_bug
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 async def echo(value):
     return value

@@ -14,6 +14,8 @@ from quorate.hosts.queues.writes import read_job
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 ONCE = {"delivery": "exactly_once"}
 HANDLES = {}
 

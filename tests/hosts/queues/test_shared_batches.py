@@ -20,6 +20,8 @@ from tests.hosts.queues.support import fails_if, with_and_without_bug
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST
 
+pytestmark = pytest.mark.slow
+
 
 async def shares(count, slots=(8, 8, 8), *, retry=3, ttl=10, put=None, idle_s=1, **settings):
     """Put a batch into a new queue, and return the sorted numbers of jobs that the hosts start."""

@@ -11,7 +11,7 @@ from tests.hosts.runs import scripted
 from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.scripted import CODE, EFFECTS, Scripted, do, play, step, take_back
 
-pytestmark = pytest.mark.runner(run=play)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=play)]
 
 
 @dataclass
@@ -68,6 +68,7 @@ BREAKING = {
 }
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("hosts", [1, 3])
 @pytest.mark.parametrize("new", BREAKING, ids=lambda new: new.__name__)
 def test_a_suspended_run_takes_messages_and_resumes_by_itself(hosts, new, caplog):

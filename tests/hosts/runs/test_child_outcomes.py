@@ -28,6 +28,8 @@ from tests.hosts.runs.children_support import (
 )
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 async def failed_undo_shows(form=awaited, *, cancels=True):
     async def refund(_):
@@ -155,6 +157,7 @@ async def other_method_suspends(form=awaited, seconds=100, *, inserts=False):
         assert len(children_of(host)) == 1
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("form", [awaited, started])
 @pytest.mark.parametrize("seconds", [0, 100])
 @pytest.mark.parametrize("inserts", [False, True])

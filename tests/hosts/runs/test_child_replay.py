@@ -19,6 +19,8 @@ from tests.hosts.runs.children_support import (
 )
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 async def child(agent, recipient, label):
     await agent.agents.get(Worker, recipient).work(label)
@@ -46,6 +48,7 @@ async def effects(host):
     return sorted(jobs + [event for event in EVENTS if not event.startswith("begin")])
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("call", [child, job, tell])
 @pytest.mark.parametrize(
     "changed", ["fraud charge ship", "elsewhere ship", "ship", "charge x ship"]

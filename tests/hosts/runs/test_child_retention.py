@@ -17,7 +17,7 @@ from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.stored import commit, writes_of
 from tests.hosts.runs.support import ROUND_S, owners, parts_of
 
-pytestmark = pytest.mark.usefixtures("quick_unloading")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("quick_unloading")]
 RETENTION_S = 15
 EXPIRED_S = RETENTION_S + 4 * ROUND_S
 

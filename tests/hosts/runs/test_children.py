@@ -32,6 +32,8 @@ from tests.hosts.runs.children_support import (
 )
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 async def with_id(agent, worker, *args):
     return await worker.options(request_id="chosen").work(*args)

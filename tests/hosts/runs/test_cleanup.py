@@ -11,6 +11,8 @@ from tests.hosts.runs.stored import commit, counted_reads, writes_of
 from tests.hosts.runs.support import ROUND_S, owners, parts_of
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 class Worker(quorate.Agent):
     @quorate.durable

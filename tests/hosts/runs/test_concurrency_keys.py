@@ -14,6 +14,8 @@ from quorate.hosts.runs.concurrency_slots import Admissions
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 EVENTS = []
 
 
@@ -179,6 +181,7 @@ async def kill_hosts(seed, hosts):
         assert in_order == [label for label in labels if label[0] == "x"]
 
 
+@pytest.mark.heavy_if(lambda seed: seed > 1)
 @pytest.mark.parametrize(("seed", "hosts"), [(0, 1), (1, 3), (2, 3), (3, 5)])
 def test_the_limit_and_the_order_survive_kills(seed, hosts):
     run_scenario(kill_hosts(seed, hosts))

@@ -15,7 +15,7 @@ from quorate.hosts.runs.waits import Wait, Waits
 from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.scripted import CODE, fail, play, step
 
-pytestmark = pytest.mark.runner(1, run=play)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(1, run=play)]
 
 ITEMS = 200
 

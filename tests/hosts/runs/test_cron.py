@@ -12,6 +12,8 @@ import quorate
 from quorate.hosts.runs.cron import next_due_ms
 from tests.amounts import amount
 
+pytestmark = pytest.mark.slow
+
 CHANGES = [
     ("Europe/Berlin", "2027-03-28T01:00Z"),
     ("Europe/Berlin", "2027-10-31T01:00Z"),

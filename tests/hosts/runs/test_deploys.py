@@ -15,6 +15,8 @@ from quorate.hosts.runs.replay.sequencer import Sequencer
 from tests.async_tests import run_test
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 STARTS = []
 """(name, host) for each start of a piece of work."""
 

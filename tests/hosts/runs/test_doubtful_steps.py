@@ -20,6 +20,8 @@ from tests.hosts.runs.children_support import (
 )
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 async def charge(*seconds):
     """Take effect, and then wait for the answer. Each attempt takes the next of `seconds`."""

@@ -10,7 +10,7 @@ from quorate.hosts.runs import compensation, executor
 from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.scripted import EFFECTS, KEYS, do, fail, play, step, take_back
 
-pytestmark = pytest.mark.runner(run=play)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=play)]
 
 
 async def ending(run):

@@ -12,6 +12,8 @@ from quorate.hosts.runs.local_runs import LocalRuns
 from tests.hosts.runs.children_support import EVENTS, note, run_scenario
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 class Account(quorate.Agent):
     consistency = "strong"

@@ -19,6 +19,8 @@ from tests.hosts.runs.children_support import (
 )
 from tests.hosts.runs.hosts import one_on_b, pause
 
+pytestmark = pytest.mark.slow
+
 
 class SoldOut(Exception):
     pass

@@ -23,6 +23,8 @@ from tests.hosts.runs.children_support import (
 )
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 class Stock(quorate.Agent):
     async def take(self) -> Receipt:
@@ -150,6 +152,7 @@ STARTS = {
 }
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("waits_s", [0, 5])
 @pytest.mark.parametrize("form", STARTS)
 async def test_an_independent_run_starts_once_and_outlives_a_failed_parent(form, waits_s):
@@ -235,6 +238,7 @@ async def outage_delays_the_call(monkeypatch, form, *, in_step=False):
         assert sum(effects) == 1
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("in_step", [False, True])
 @pytest.mark.parametrize("form", CALLS)
 async def test_lost_answers_delay_a_call(monkeypatch, form, in_step):

@@ -19,6 +19,8 @@ from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.stored import commit, counted_reads, writes_of
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 AGENTS = ("a", "a b", "ab", "é")
 IDS = [f"{prefix}{number}" for prefix in ("r", "r ", "r-", "ü") for number in range(12)]
 

@@ -24,6 +24,8 @@ from tests.hosts.runs.support import (
 )
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["short_waits"]
 
 
@@ -82,6 +84,7 @@ class Files(quorate.Agent):
             await quorate.step(f"make/{at}", make, "make", size_bytes)
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 async def test_a_run_keeps_its_values_until_it_expires(hosts, monkeypatch):
     async with VirtualCluster.local(hosts, **FAST) as cluster:

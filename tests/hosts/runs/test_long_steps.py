@@ -24,6 +24,8 @@ from tests.hosts.runs.children_support import (
 )
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 ROWS = [f"row {number}" for number in range(45)]
 
 

@@ -24,6 +24,8 @@ from tests.hosts.runs.children_support import (
 )
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 async def nothing(_):
     pass
@@ -64,6 +66,7 @@ async def retry_with(plans, call):
         assert len(children_of(host)) == len(labels)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("call", [awaited, by_name, started])
 @pytest.mark.parametrize(
     "plans",

@@ -20,6 +20,8 @@ from tests.hosts.runs.children_support import (
 )
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 async def test_a_child_is_retried_although_its_id_is_a_prefix_of_a_finished_childs():
     async def body(agent, worker):

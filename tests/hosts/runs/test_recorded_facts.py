@@ -20,7 +20,7 @@ from tests.async_tests import run_test
 from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.scripted import EFFECTS, KEYS, do, play, real_io, step, take_back
 
-pytestmark = pytest.mark.runner(run=play)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=play)]
 
 # --- patched --------------------------------------------------------------------------------------
 
@@ -43,6 +43,7 @@ def checkout(patch, earlier_steps):
     return body
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("hosts", [1, 3])
 @pytest.mark.parametrize("earlier_steps", [0, 1, 120])
 @pytest.mark.runner(run=play, forward=["hosts"])
@@ -133,6 +134,7 @@ def approval(limit):
     return body
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 @pytest.mark.parametrize("limit", LIMITS)
 @pytest.mark.runner(run=play, forward=["hosts"])
@@ -511,6 +513,7 @@ async def first_or_sleep(name, seconds):
     return receive.result()
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize(
     "receive",
     [

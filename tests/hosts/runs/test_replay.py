@@ -9,7 +9,7 @@ from quorate.hosts.runs import executor
 from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.scripted import EFFECTS, do, play, real_io, step
 
-pytestmark = pytest.mark.runner(run=play)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=play)]
 
 
 async def first_of(**racers):

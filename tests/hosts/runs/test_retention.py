@@ -13,6 +13,8 @@ from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.stored import commit, writes_of
 from tests.hosts.runs.support import ROUND_S, Echo, owners, parts_of
 
+pytestmark = pytest.mark.slow
+
 
 def is_empty(host):
     spaces = (retention.ENDED, concurrency_keys.PLACES, concurrency_keys.SLOTS)

@@ -13,6 +13,8 @@ from quorate.hosts.runs.steps import current_run
 from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.scripted import EFFECTS, do, fail, real_io, stage, step, take_back
 
+pytestmark = pytest.mark.slow
+
 
 def fails_once(name, seconds=0.0):
     async def call():
@@ -332,6 +334,7 @@ def test_a_failure_that_a_finished_run_never_retrieved_is_reported():
         run(scenario())
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("start", [asyncio.ensure_future, asyncio.gather, asyncio.shield])
 @pytest.mark.parametrize("failure", ["step", "own", "pending"])
 async def test_a_failure_that_a_later_execution_handles_is_not_reported(start, failure, factory):

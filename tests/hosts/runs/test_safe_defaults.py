@@ -11,6 +11,8 @@ from quorate.hosts.runs.steps import StepCall
 from tests.async_tests import run_test
 from tests.hosts.runs.hosts import one_on_b, pause
 
+pytestmark = pytest.mark.slow
+
 EVENTS = []
 HERE = {}
 

@@ -8,6 +8,8 @@ import quorate
 from quorate.hosts.runs import schedules
 from tests.hosts.runs.hosts import one_on_b, pause
 
+pytestmark = pytest.mark.slow
+
 
 class Clerk(quorate.Agent):
     @quorate.durable

@@ -34,6 +34,8 @@ from tests.hosts.runs.unchanged import (
     traced,
 )
 
+pytestmark = pytest.mark.slow
+
 DEPLOYS = pytest.mark.parametrize(
     ("before", "after"),
     [
@@ -53,6 +55,7 @@ def write_as_0_2_0(patch):
     patch.setattr(Link, "row", lambda self: row(self._replace(path=None)))
 
 
+@pytest.mark.heavy_combinations
 @DEPLOYS
 @pytest.mark.parametrize("name", BODIES)
 async def test_a_run_resumes(name, before, after):
@@ -71,6 +74,7 @@ async def test_a_run_resumes(name, before, after):
             await unchanged.resume(host, name)
 
 
+@pytest.mark.heavy_combinations
 @DEPLOYS
 @pytest.mark.parametrize("name", sorted(BODIES.keys() - {"equal_children", "race_beside_io"}))
 async def test_a_run_of_the_previous_release_resumes(name, before, after):

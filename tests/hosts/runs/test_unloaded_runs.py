@@ -12,6 +12,8 @@ from quorate.hosts.runs.replay.body import Body
 from tests.hosts.runs.children_support import EVENTS, HERE, ended, family, note, run_scenario
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 async def now():
     return time.time()

@@ -16,7 +16,7 @@ from tests.hosts.server.real_hosts import run
 VALUE = bytes(6 << 20)
 """Its response is more than the kernel's buffers take."""
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=run)]
 
 
 @pytest.fixture(autouse=True)

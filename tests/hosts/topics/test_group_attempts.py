@@ -19,6 +19,8 @@ from tests.hosts.topics.hosts import Order, publish, run_on_hosts, scenario, val
 from tests.hosts.topics.support import dead, run_for, watch
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 @scenario()
 async def test_the_error_decides_what_counts(cluster, a, b, c):

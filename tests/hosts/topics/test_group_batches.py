@@ -12,6 +12,8 @@ from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import publish, scenario
 from tests.hosts.topics.support import dead, run_for, watch
 
+pytestmark = pytest.mark.slow
+
 BACKLOG = list(range(120))
 
 

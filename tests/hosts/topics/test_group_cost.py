@@ -15,6 +15,8 @@ from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, publish, scenario, values
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 def counting(owner, name):
     return patch.object(owner, name, autospec=True, side_effect=getattr(owner, name))

@@ -12,6 +12,8 @@ from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import publish, run_on_hosts, scenario, values
 from tests.hosts.topics.support import dead, run_for, watch
 
+pytestmark = pytest.mark.slow
+
 
 @scenario()
 async def test_a_message_in_backoff_outlives_retention(cluster, a, b, c):

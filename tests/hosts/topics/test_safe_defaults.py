@@ -13,6 +13,8 @@ from tests.hosts.topics.hosts import cut_off, values
 from tests.hosts.topics.support import assert_compacted, run_for
 from tests.scenarios import FAST
 
+pytestmark = pytest.mark.slow
+
 LIMIT_MESSAGES = 20
 
 

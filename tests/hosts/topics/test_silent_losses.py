@@ -12,6 +12,8 @@ from quorate.hosts.agents.model import durable_message
 from tests.hosts.runs.hosts import pause
 from tests.hosts.test_repeated_work import Wallet
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def no_earlier_warnings(monkeypatch):

@@ -15,6 +15,8 @@ from quorate.core.telemetry import tracing
 from quorate.core.telemetry.traceparent import read_parent, read_state
 from tests.hosts.tracing.witness import HEADERS, PARENT, TRACE, an_order, tenant
 
+pytestmark = pytest.mark.slow
+
 fuzzed = settings(
     max_examples=200, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck)
 )

@@ -13,6 +13,8 @@ from quorate.core.errors import UsageError
 from tests.chaos.live.faults.fake import FakeCluster, scene_of
 from tests.core.group.virtual import run_virtual
 
+pytestmark = pytest.mark.slow
+
 NAMES = (
     *("halves", "isolate", "isolate-leader", "majority-ring", "bridge", "one-way"),
     *("non-transitive", "flapping", "black-hole", "refuse", "reset", "slow", "stall", "narrow"),

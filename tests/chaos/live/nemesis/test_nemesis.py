@@ -14,6 +14,8 @@ from quorate.core.errors import UsageError
 from tests.chaos.live.faults.fake import FakeCluster
 from tests.core.group.virtual import run_virtual
 
+pytestmark = pytest.mark.slow
+
 Events = list[dict[str, Any]]
 
 

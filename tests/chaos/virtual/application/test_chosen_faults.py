@@ -10,6 +10,8 @@ import quorate
 from quorate.chaos.application.cluster_fixture import VirtualRun
 from quorate.chaos.pytest_plugin import ChaosCluster
 
+pytestmark = pytest.mark.slow
+
 virtual = pytest.mark.quorate(hosts=3, virtual=True)
 
 

@@ -4,8 +4,12 @@ import os
 import re
 from pathlib import Path
 
+import pytest
+
 from tests.chaos.virtual.application.running import run_pytest
 from tests.chaos.virtual.application.shop import BUGS
+
+pytestmark = pytest.mark.slow
 
 HERE = Path(__file__).parent
 

@@ -13,6 +13,8 @@ from quorate.chaos.application.timeline import SHOWN_LINES_MAX, Timeline
 from quorate.chaos.virtual.shrink import fewest
 from tests.chaos.virtual.application.running import PROCESS_S, environment, run_pytest
 
+pytestmark = pytest.mark.slow
+
 FORGETFUL = """
 import contextlib, pytest, quorate
 

@@ -4,8 +4,12 @@ import re
 from collections import Counter
 from pathlib import Path
 
+import pytest
+
 from tests.chaos.virtual.application.payments import BUGS
 from tests.chaos.virtual.application.running import run_pytest
+
+pytestmark = pytest.mark.slow
 
 HERE = Path(__file__).parent
 SEEDS = 5

@@ -17,6 +17,8 @@ from quorate.hosts.testing.pytest_plugin import FAST
 from tests.chaos.virtual.application.running import run_pytest
 from tests.chaos.virtual.application.services import Cart, orders
 
+pytestmark = pytest.mark.slow
+
 HERE = Path(__file__).parent
 REPORTING = """
 import asyncio, pytest

@@ -12,6 +12,8 @@ from tests.core.coordination.guards.hosts import cut_off, heal, now, scenario
 from tests.core.coordination.guards.support import is_free
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 def most_within(times, seconds):
     times = sorted(times)

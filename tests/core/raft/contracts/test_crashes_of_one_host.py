@@ -15,6 +15,8 @@ from quorate.chaos.virtual.storage.disk_model import CrashPolicy
 from quorate.core.errors import CorruptStorage
 from tests.core.raft.contracts.quorate_engine import Call, QuorateCluster
 
+pytestmark = pytest.mark.slow
+
 LIVES = 5_000 if os.environ.get("QUORATE_SOAK") else 175
 """A start reads everything written before, so many short scenarios cost less than a few long
 ones.
@@ -108,6 +110,7 @@ class Tale:
             )
 
 
+@pytest.mark.heavy_if(lambda seed: seed > 2)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_nothing_acknowledged_is_missing_after_any_crash(seed: int) -> None:
     tale = Tale(seed)

@@ -18,7 +18,7 @@ from quorate.core.values.typed import deserialize, pydantic_support, serialize
 from tests.core.values.typed import kinds as k
 from tests.core.values.typed.cases import CARD, EQUAL, NEVER_ENCODED, REFUSED, TRANSFER
 
-pytestmark = pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:Pydantic serializer warnings")]
 
 
 def sent(value):

@@ -23,7 +23,7 @@ from quorate.core.values.conversion import Conversion
 from quorate.core.values.typed import compiler, deserialize, exact_types
 from tests.amounts import amount
 
-pytestmark = pytest.mark.filterwarnings("ignore")
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore")]
 Colour = Enum("Colour", {"RED": "red", "ONE": 1})
 Level = IntEnum("Level", "LOW HIGH")
 Access = IntFlag("Access", "READ WRITE")

@@ -9,6 +9,8 @@ from quorate.core.errors import WrongType
 from quorate.core.values import codec, typed
 from tests.core.values.typed.cases import EQUAL
 
+pytestmark = pytest.mark.slow
+
 STORED = json.loads(Path(__file__).with_name("released.json").read_text())
 DAMAGED = ("swapped aliases", "unvalidated default", "json field")
 """The release stored these in a form that does not give them back. They have another form now."""

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -21,6 +22,8 @@ from tests.hosts.agents.placement.scenes import (
     place_all,
     pools,
 )
+
+pytestmark = pytest.mark.slow
 
 WHERE = {"friend": "h1"}
 

@@ -15,6 +15,8 @@ from quorate.hosts.agents.placement import balancer, failover
 from tests.async_tests import run_test
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 CARTS = [f"cart:{number:03}" for number in range(150)]
 HAPPENED = {}
 """What happened -> the number of carts that still waited for a host at that time."""

@@ -9,7 +9,7 @@ from quorate.hosts.agents.placement.failover import BACKOFF_MAX_S, JOIN_GRACE_S
 from tests.hosts.agents.placement.fake_cluster import PlacementCluster, run_on_fakes
 from tests.hosts.agents.placement.scenes import names
 
-pytestmark = pytest.mark.runner(run=run_on_fakes)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=run_on_fakes)]
 
 
 async def test_a_thousand_agents_of_a_dead_host_are_shared_by_the_others(

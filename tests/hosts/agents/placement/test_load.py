@@ -15,7 +15,7 @@ from quorate.hosts.agents.placement.load import FIELDS, TYPE, LoadMeter, SystemP
 from tests.core.group.virtual import run_virtual
 from tests.hosts.agents.placement.fake_cluster import IDLE, PlacementCluster, run_on_fakes
 
-pytestmark = pytest.mark.runner(run=run_on_fakes)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=run_on_fakes)]
 
 BUSY = IDLE._replace(cpu_machine=0.9, memory=0.6)
 

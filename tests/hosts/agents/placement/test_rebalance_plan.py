@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
@@ -26,6 +27,8 @@ from tests.hosts.agents.placement.scenes import (
     names,
     place_all,
 )
+
+pytestmark = pytest.mark.slow
 
 HOT = Load(cpu=0.97, memory=0.5)
 

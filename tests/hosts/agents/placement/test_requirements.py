@@ -11,6 +11,8 @@ from quorate.core.values import codec
 from quorate.hosts.agents.placement.requirements import Requirements, demand
 from tests.hosts.agents.placement.scenes import demands
 
+pytestmark = pytest.mark.slow
+
 MISTAKES: list[tuple[dict[str, Any], str]] = [
     ({"hints": {"naer": "x"}}, "did you mean 'near'"),
     ({"hints": {"zone": "x"}}, "valid names are host, near, avoid, spread"),

@@ -21,7 +21,7 @@ from quorate.hosts.agents.state.buffer import Dots, Draft
 from tests.hosts.agents.state.state_cluster import StateCluster
 from tests.scenarios import FAST, run_scenario
 
-pytestmark = pytest.mark.runner(fixture="harness")
+pytestmark = [pytest.mark.slow, pytest.mark.runner(fixture="harness")]
 
 
 class TurnFailed(Exception):

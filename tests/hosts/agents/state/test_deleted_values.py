@@ -11,7 +11,7 @@ from tests.consistency.store.sides import pass_time
 from tests.hosts.agents.state.state_cluster import MIB, Place
 from tests.scenarios import FAST, run_scenario
 
-pytestmark = pytest.mark.runner(fixture="harness")
+pytestmark = [pytest.mark.slow, pytest.mark.runner(fixture="harness")]
 
 LARGE = bytes(MIB + 1)
 
@@ -34,6 +34,7 @@ async def delete(agent, *keys, **options):
             await agent.state.delete(key, **options)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("hosts", [1, 3])
 @pytest.mark.parametrize("options", [{}, {"consistency": "session"}, {"durable": False}])
 @pytest.mark.runner(run=run_scenario)

@@ -12,6 +12,8 @@ from quorate.hosts.agents.state.reads import StateReads
 from tests.hosts.agents.state.state_cluster import cut
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 def total(state, event):
     return state + event.value

@@ -12,6 +12,8 @@ from quorate.core.errors import Fenced, InvariantBroken, OutcomeUnknown
 from tests.hosts.agents.state.commit_support import Doubt
 from tests.hosts.agents.state.state_cluster import Agent, StateCluster
 
+pytestmark = pytest.mark.slow
+
 KEYS = ("k1", "k2", "k3")
 
 

@@ -24,6 +24,8 @@ from tests.async_tests import run_test
 from tests.hosts.agents.state.state_cluster import Agent, StateCluster
 from tests.scenarios import FAST
 
+pytestmark = pytest.mark.slow
+
 PATHS = {"fast": {}, "general": {"durable": False}, "strong": {"consistency": "strong"}}
 """The options of a turn's first write that choose each path of the commit."""
 

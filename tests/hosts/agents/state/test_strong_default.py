@@ -17,6 +17,8 @@ from quorate.hosts.agents.state.recovery_rpc import RecoveryRpc
 from tests.async_tests import run_test
 from tests.hosts.runs.hosts import one_on_b, pause
 
+pytestmark = pytest.mark.slow
+
 receipts = []
 noted = []
 

@@ -12,6 +12,8 @@ from tests.hosts.cli.deploy_check.clusters import deploy, running
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 class Notes(quorate.Agent):
     consistency = "strong"
@@ -88,6 +90,7 @@ class SameKind(Basket):
     kind = "shop:Cart"
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 async def test_stored_work_continues_with_the_renamed_class(hosts):
     async with running(Cart, hosts=hosts) as cluster:

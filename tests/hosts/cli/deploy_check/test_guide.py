@@ -8,6 +8,8 @@ import quorate
 from tests.hosts.cli.deploy_check.clusters import deploy, running
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 def version_with(*steps, done, version=1, patch=""):
     """Return a class whose run does these steps and then waits."""

@@ -7,6 +7,8 @@ from quorate.hosts.runs.retention import NOBODY_S
 from tests.hosts.cli.deploy_check.clusters import deploy, running
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 
 class Order(quorate.Agent):
     kind = "shop:Order"

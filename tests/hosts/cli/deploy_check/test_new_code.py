@@ -19,6 +19,8 @@ from tests.hosts.client import cluster_support
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_real, run_scenario
 
+pytestmark = pytest.mark.slow
+
 
 class Notes(quorate.Agent):
     async def _note(self, text):
@@ -176,6 +178,7 @@ async def moves_for(work, hosts=3):
         assert not a.agents.dead_letters()
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("hosts", [3, 5])
 @pytest.mark.parametrize("work", WORK)
 def test_the_agent_moves_to_the_new_code(work, hosts, caplog):
@@ -448,6 +451,7 @@ async def test_an_agent_that_the_call_starts_gets_the_new_code():
             assert await started(a, a.agents.get(SameVersion, f"run:{number}").restock()) == "new"
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 async def test_after_a_rollback_work_waits_visibly_for_its_version(hosts):
     async with running(Old, hosts=hosts) as cluster:

@@ -10,6 +10,8 @@ from quorate.core.machine.machine import Machine
 from tests.hosts.client.cluster_support import until
 from tests.scenarios import FAST, run_real
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = {**FAST, "timeout_s": 30, "stop_timeout_s": 1, "drain_timeout_s": 0.5}
 LOGS = 24
 

@@ -13,6 +13,8 @@ from quorate.hosts.node.backup.restore import write_log
 from tests.hosts.client.cluster_support import until
 from tests.scenarios import FAST, run_real
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = {**FAST, "timeout_s": 30, "stop_timeout_s": 1, "drain_timeout_s": 0.5}
 
 

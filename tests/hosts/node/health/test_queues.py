@@ -12,6 +12,8 @@ from quorate.hosts.queues.consumers import KEPT_S, ConsumerRegistry
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
+pytestmark = pytest.mark.slow
+
 LATE_S = UNSERVED_AFTER_S + 1
 
 

@@ -12,6 +12,8 @@ from quorate.core.raft import slow_member
 from quorate.core.wire.limits import WireLimits
 from tests.hosts.node.host.support import disk_of, wait
 
+pytestmark = pytest.mark.slow
+
 LINK_BYTES_PER_S = 1_000_000
 
 

@@ -20,6 +20,8 @@ from quorate.hosts.node.health import status
 from quorate.hosts.node.health.readiness import not_ready_reason
 from tests.hosts.node.host.support import disk_of, wait
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 10 + 30 + 5
 FOREVER_S = 1000
 events = []

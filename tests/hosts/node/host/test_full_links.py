@@ -12,6 +12,8 @@ from quorate.core.raft.leader import Leadership
 from quorate.core.wire.limits import Lane, WireLimits
 from quorate.hosts.node.runtime import wiring
 
+pytestmark = pytest.mark.slow
+
 BYTES_PER_S = 1e6
 
 

@@ -11,6 +11,8 @@ from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.chaos.virtual.network import Network
 from quorate.hosts.node.stalls import leader_check
 
+pytestmark = pytest.mark.slow
+
 Fault = Callable[[Network, str, str], None]
 """Takes the network, the leader and a follower that makes no calls."""
 

@@ -31,6 +31,7 @@ async def says_so(host):
     assert [event["kind"] for event in host.runtime.host_log.recent()].count("host.removed") == 1
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("when", ["running", "down"])
 @pytest.mark.parametrize("role", ["leader", "follower"])
 @pytest.mark.parametrize("count", [3, 5])
@@ -65,6 +66,7 @@ async def test_a_removed_host_says_so_until_it_is_added_again(cluster, /, count,
         await removed.kv.put("key", 3)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("name", ["x", "c"])
 @pytest.mark.runner(4, run=on_cluster)

@@ -25,7 +25,7 @@ from tests.hosts.node.host.support import (
     wait,
 )
 
-pytestmark = pytest.mark.usefixtures("quiet")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("quiet")]
 
 
 @pytest.fixture
@@ -80,6 +80,7 @@ async def test_a_slow_leader_stays_if_the_others_have_no_majority():
         assert (leader.leader, leader.status()["term"]) == (leader.id, term)
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize("size", [1, 3, 5])
 @pytest.mark.runner(run=run)
 async def test_equally_slow_disks_move_nothing_and_are_reported(size):
@@ -475,6 +476,7 @@ def test_injected_silence_about_survival_fails_the_run(monkeypatch):
         run(interrupt_a_step("disk"))
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize(
     ("bytes_per_s", "queued_bytes", "limit_s"),
     [(200, 0, 8), (200, 900_000, 14), (16_000, 900_000, 14)],

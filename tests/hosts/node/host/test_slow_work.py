@@ -9,7 +9,7 @@ from quorate.chaos.virtual.cluster import run
 from quorate.hosts.topics.remote_groups import ConsumerGroupId
 from tests.hosts.node.host.support import busy_cluster, disk_of, set_sync_time, wait
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=run)]
 
 
 class Work:

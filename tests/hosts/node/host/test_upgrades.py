@@ -11,6 +11,8 @@ from tests.hosts.node.host.support import on_cluster
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import lower_floor
 
+pytestmark = pytest.mark.slow
+
 FORMER = COMMAND_VERSION - 1
 
 
@@ -42,6 +44,7 @@ async def test_the_switch_is_automatic_by_default(cluster, /, count):
     assert await cluster.hosts["a"].finalize_upgrade() == COMMAND_VERSION
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("limit", [4, FORMER])
 @pytest.mark.parametrize("count", [1, 3, 5])
 def test_a_postponed_cluster_works_until_it_is_finalized(count, limit, old_hosts):

@@ -42,6 +42,7 @@ def recorded(scenario, names):
     return scraper.series
 
 
+@pytest.mark.heavy_if(lambda names: len(names) == 5)
 @pytest.mark.parametrize("names", ["abc", "abcde"])
 def test_a_slow_rolling_restart_fires_no_alert(tmp_path, names):
     async def restart_each(cluster, closed):

@@ -18,6 +18,8 @@ from tests.hosts.node.operate.failures import Stuck, line_of, start_stuck
 from tests.hosts.node.operate.failures import failures as failures
 from tests.scenarios import FAST
 
+pytestmark = pytest.mark.slow
+
 UNDONE = []
 sleep = asyncio.sleep  # tidy-ok: in virtual time
 

@@ -16,6 +16,8 @@ from quorate.core.telemetry.error_logging import (
 from quorate.hosts.server.metric_names import current
 from tests.hosts.runs.hosts import pause
 
+pytestmark = pytest.mark.slow
+
 FULL = quorate.Overloaded("no room")
 
 

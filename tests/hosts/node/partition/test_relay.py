@@ -12,7 +12,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.wire import relay
 from quorate.core.wire.limits import Lane
 
-pytestmark = pytest.mark.runner(run=run)
+pytestmark = [pytest.mark.slow, pytest.mark.runner(run=run)]
 
 SILENT_S = 6.0
 """How long a host takes to close a link that has gone silent."""
@@ -239,6 +239,7 @@ def slow_down(network, pairs, slow_s: float, bytes_per_s: float | None) -> None:
         fault.slow_s, fault.bytes_per_s = slow_s, bytes_per_s
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("both_ways", [True, False])
 @pytest.mark.parametrize(("slow_s", "bytes_per_s"), [(3.0, None), (0.0, 2000)])
 async def test_a_slow_link_is_avoided_until_it_recovers(

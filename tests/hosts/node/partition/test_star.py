@@ -7,6 +7,8 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 
+pytestmark = pytest.mark.slow
+
 
 class Writer(quorate.Agent):
     kind = "star.Writer"
