@@ -86,7 +86,7 @@ class IncarnationLoop(asyncio.AbstractEventLoop):
     def call_later(
         self, delay: float, callback: Act, *args: Any, context: Context | None = None
     ) -> asyncio.TimerHandle:
-        return self.call_at(self.time() + delay, callback, *args, context=context)
+        return self.call_at(self._incarnation.monotonic() + delay, callback, *args, context=context)
 
     def call_at(
         self, when: float, callback: Act, *args: Any, context: Context | None = None

@@ -43,9 +43,15 @@ class HostProcess(SkippingProcess):
     """The process of one `Host` object, from its creation until it is killed."""
 
     def __init__(
-        self, queue: EventQueue, shared: Incarnation, hardware: MachineClock, host: Host
+        self,
+        queue: EventQueue,
+        shared: Incarnation,
+        hardware: MachineClock,
+        host: Host,
+        processes: Processes,
     ) -> None:
         super().__init__(queue, hardware, clock_offset_s=0)
+        self._processes = processes
         self._shared = shared
         self.host_id = host.id
         self.killed_at: float | None = None
@@ -53,6 +59,17 @@ class HostProcess(SkippingProcess):
         """Its unfinished tasks, in the order of their creation."""
         self.held: set[Task] = set()
         """The tasks that it had when it was killed."""
+
+    def run(self, act: Act) -> None:
+        """Like `Process.run`, as the current process."""
+        if self.over or self.paused:
+            return super().run(act)
+        processes = self._processes
+        before, processes.current = processes.current, self
+        try:
+            self.around(act)
+        finally:
+            processes.current = before
 
     def wall(self) -> float:
         """Return the test's time, shifted by the clock faults of this machine."""
@@ -83,16 +100,8 @@ class Processes:
 
     def add(self, host: Host, hardware: MachineClock, run: Callable[[Act], object]) -> HostProcess:
         """Create the process of a new host. `run` runs a callback in the event loop."""
-        process = self._hosts[host] = HostProcess(self._queue, self._shared, hardware, host)
-
-        def around(act: Act) -> None:
-            before, self.current = self.current, process
-            try:
-                run(act)
-            finally:
-                self.current = before
-
-        process.around = around
+        process = self._hosts[host] = HostProcess(self._queue, self._shared, hardware, host, self)
+        process.around = run
         return process
 
     def of(self, host: Host) -> HostProcess:

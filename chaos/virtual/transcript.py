@@ -31,7 +31,8 @@ class Transcript:
 
     def trace(self, *words: object) -> None:
         """Record a detail, which is hashed but shown only in a full transcript."""
-        self._take(f"{self._now():9.4f} " + " ".join(map(str, words)))
+        text = words[0] if len(words) == 1 else " ".join(map(str, words))
+        self._take(f"{self._now():9.4f} {text!s}")
 
     def _take(self, line: str) -> None:
         self.lines += 1

@@ -1,5 +1,6 @@
 """Parses and classifies "host:port" addresses."""
 
+from functools import lru_cache
 from ipaddress import ip_address
 
 from quorate.core.errors import ConfigError
@@ -31,6 +32,7 @@ def is_numeric(host: str) -> bool:
     return True
 
 
+@lru_cache(maxsize=64)  # a host asks in every periodic check, and parsing a name raises
 def is_wildcard(host: str) -> bool:
     """Return whether `host` means all interfaces, which can be listened on but not dialled."""
     try:
