@@ -23,7 +23,7 @@ def join_into[K](target: dict[K, int], more: Mapping[K, int]) -> None:
 def meet[K](vectors: Iterable[Mapping[K, int]]) -> dict[K, int]:
     """Return the pointwise minimum, or {} if there are no vectors."""
     rest = iter(vectors)
-    found = dict(next(rest, {}))
+    found = dict(next(rest, dict[K, int]()))
     for vector in rest:
         found = {actor: min(seq, vector[actor]) for actor, seq in found.items() if actor in vector}
     return found
