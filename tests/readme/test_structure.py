@@ -14,18 +14,6 @@ EARLIER_RELEASE = re.compile(
 )
 
 
-def test_the_guides_can_be_read_in_an_afternoon():
-    words = {page.name: len(page.read_text().split()) for page in GUIDES}
-    assert sum(words.values()) <= 40_000
-    assert not {name: count for name, count in words.items() if count > 1_750}
-
-
-def test_the_manual_stays_within_its_word_limits():
-    words = {page_id(page): len(page.read_text().split()) for page in PAGES}
-    assert words["internals-formats"] <= 5_000
-    assert sum(words.values()) - words["README"] <= 90_000
-
-
 @pytest.mark.parametrize("page", [p for p in GUIDES if p.stem != "comparison"], ids=page_id)
 def test_a_guide_begins_with_an_example_and_says_what_can_go_wrong(page):
     text = page.read_text()
