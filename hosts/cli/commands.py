@@ -13,8 +13,8 @@ from quorate.core.errors import LimitExceeded, UsageError
 from quorate.hosts.cli.api_urls import segment
 from quorate.hosts.cli.standard_input import has_piped_input, is_piped, open_input, read_lines
 from quorate.hosts.operations import table
-from quorate.hosts.operations.formatting.agent_tables import pairs
 from quorate.hosts.operations.formatting.escaping import echo
+lazy from quorate.hosts.operations.formatting.agent_tables import pairs
 lazy from quorate.hosts.operations.json_values import parse_field
 
 if TYPE_CHECKING:

@@ -14,12 +14,12 @@ from quorate.core.version import VERSION
 from quorate.hosts.cli import blocking
 from quorate.hosts.cli.client import Problem
 from quorate.hosts.cli.parser import build, parse
-from quorate.hosts.operations.formatting import tables
 from quorate.hosts.operations.formatting.escaping import echo, json_text
-from quorate.hosts.operations.problems import problem as problem_of
 from quorate.hosts.settings.interpreter import collector_paused
 lazy from quorate.hosts.cli import backup, certs, chat, dispatch, history_check, host
 lazy from quorate.hosts.node import run_main
+lazy from quorate.hosts.operations.formatting import tables
+lazy from quorate.hosts.operations.problems import problem as problem_of
 lazy from quorate.hosts.settings import loop
 
 INTERRUPTED = 130

@@ -23,7 +23,6 @@ from quorate.hosts.operations.fields import (
     Seconds,
     Value,
 )
-from quorate.hosts.operations.formatting import tables
 from quorate.hosts.operations.operation import EVENTS, Argument, Command, Operation
 from quorate.hosts.operations.pagination import Page, cursor, fitting
 lazy from quorate.core.coordination import txn
@@ -31,6 +30,7 @@ lazy from quorate.core.coordination.kv import distinct, record_of, records_of
 lazy from quorate.core.group import large_values
 lazy from quorate.core.machine.large_values import size_of
 lazy from quorate.core.machine.machine import Machine
+lazy from quorate.hosts.operations.formatting import tables
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
