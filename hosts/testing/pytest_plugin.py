@@ -11,6 +11,9 @@ unless the `quorate` marker asks for more.
 An `async def` test shares its event loop with the cluster. pytest-asyncio or anyio can run that
 loop; otherwise this plugin does. A plain test passes its coroutines to `quorate_cluster.run`. With
 `virtual=True` the same test runs in virtual time; see `quorate.chaos.application.cluster_fixture`.
+
+pytest reads every attribute of a plugin, which would resolve a `lazy import` in every session, so
+the slow imports are inside functions.
 """
 
 import asyncio
@@ -27,12 +30,10 @@ from quorate.core.errors import UsageError
 from quorate.core.telemetry.usage_warnings import warn_once
 from quorate.hosts.testing.cluster_programs import HostPrograms, StartHook
 from quorate.hosts.testing.rolling_restart import restart_when_safe
-lazy from quorate.core.values.typed.type_hints import call_signature
-lazy from quorate.hosts.agents.model.former_names import kind_of
-lazy from quorate.hosts.testing.cluster import Cluster
 
 if TYPE_CHECKING:
     from quorate.hosts.node.host import Host
+    from quorate.hosts.testing.cluster import Cluster
 
 Test = Callable[..., Coroutine[Any, Any, None]]
 FIXTURE = "quorate_cluster"
@@ -74,6 +75,8 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     test = pyfuncitem.obj
     if FIXTURE not in pyfuncitem.fixturenames or not inspect.iscoroutinefunction(test):
         return None
+    from quorate.core.values.typed.type_hints import call_signature
+
     names = call_signature(test).parameters
     arguments = {name: value for name, value in pyfuncitem.funcargs.items() if name in names}
     asyncio.run(test(**arguments))
@@ -183,6 +186,8 @@ class RunningCluster:
         Raises:
             Timeout: A host did not become safe to stop, or ready, within 120 seconds.
         """
+        from quorate.hosts.agents.model.former_names import kind_of
+
         classes = list(agents)
         known = {kind for host in self.hosts.values() for kind in host.agents.kinds()}
         if known and classes and known.isdisjoint(map(kind_of, classes)):
@@ -313,4 +318,6 @@ def _open(count: int, settings: dict[str, Any], request: pytest.FixtureRequest) 
         settings.pop("seeds", None)
         make: Callable[..., RunningCluster] = request.getfixturevalue("_quorate_virtual")
         return make(count, settings, seed=getattr(request, "param", settings.pop("seed", 0)))
+    from quorate.hosts.testing.cluster import Cluster
+
     return RunningCluster(asyncio.new_event_loop(), Cluster.local(count, **settings))
