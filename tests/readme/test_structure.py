@@ -1,4 +1,4 @@
-"""The guides stay short, and each kind of page has only what belongs there."""
+"""Each kind of page has only what belongs there."""
 
 import re
 
