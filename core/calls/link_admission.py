@@ -95,7 +95,10 @@ class LinkAdmission:
         self._statistics.refused += 1
         if flow not in self._refused:
             self._refused = {key: row for key, row in self._refused.items() if now < row[0]}
-        self._refused[flow] = now + SUSTAINED_S, max(reserve_s, OVERLOADED_SPARE_RATIO * left_s)
+        # One refusal proves nothing: a light flow may have met the peak of another's backlog.
+        if now < until:
+            reserve_s = max(reserve_s, OVERLOADED_SPARE_RATIO * left_s)
+        self._refused[flow] = now + SUSTAINED_S, reserve_s
         return OverloadTimeout(
             f"{self._what} is overloaded: its backlog takes {needs_s:.2f} s, too much of the "
             f"{left_s:.2f} s until the call's deadline, so the call was not started; retry later",

@@ -107,16 +107,22 @@ def test_an_old_speed_is_forgotten():
 def test_only_the_flow_that_a_link_refuses_leaves_room_and_only_for_a_while():
     link = LinkAdmission("the link", LineStatistics())
     assert not link.check(0, "heavy", 4.5, 5)
-    assert link.check(0, "heavy", 4.6, 5)
+    assert link.check(0, "heavy", 4.6, 5) and link.check(0, "heavy", 4.6, 5)
     assert link.check(0, "heavy", 2.6, 5)
     assert not link.check(0, "heavy", 2.4, 5)
     assert not link.check(0, "light", 4.5, 5)
     assert not link.check(1.1, "heavy", 4.4, 6.1)
 
 
+def test_a_flow_that_a_link_refuses_once_need_not_leave_room():
+    link = LinkAdmission("the link", LineStatistics())
+    assert link.check(0, "light", 4.6, 5)
+    assert not link.check(0.5, "light", 4.1, 5.5)
+
+
 def test_an_impatient_caller_keeps_no_other_call_off_a_link():
     link = LinkAdmission("the link", LineStatistics())
-    assert link.check(0, "calls", 4, 0.1)
+    assert link.check(0, "calls", 4, 0.1) and link.check(0, "calls", 4, 0.1)
     assert not link.check(0, "calls", 4.5, 5)
 
 
