@@ -8,6 +8,7 @@ from itertools import accumulate
 import pytest
 
 from quorate.chaos.virtual.cluster import run
+from quorate.core.calls.admission import NOTICE_S
 from quorate.core.errors import Overloaded
 from quorate.hosts.agents.activation.activation import Activation
 from tests.combined.overload.load import Worker, cluster_of, counted, outcome
@@ -62,7 +63,8 @@ async def violations(shape, hosts):
         for seed in SEEDS:
             calls = draw(shape, seed)
             latencies_s = list(plain_latencies_s(calls))
-            plain = sum(latency_s < TIMEOUT_S for latency_s in latencies_s)
+            # A call is refused this early, so that its caller learns of that in time.
+            plain = sum(latency_s < TIMEOUT_S - NOTICE_S for latency_s in latencies_s)
             needed = plain if max(latencies_s) <= 0.9 * TIMEOUT_S else 0.9 * plain
             answered = await answers(await start(Worker, f"worker {seed}", hints=hints), calls)
             if answered < needed:
