@@ -20,6 +20,8 @@ from quorate.chaos.patches import inject
 from quorate.chaos.process.worker import take_standard_streams
 from quorate.core.errors import UsageError
 from quorate.hosts.client import client
+from quorate.hosts.client.connection import ClusterLink
+from quorate.hosts.client.dial import Dialler
 from quorate.hosts.node.host import Host
 
 SETTINGS_VARIABLE: Final = "QUORATE_EXPERIMENT"
@@ -57,15 +59,13 @@ def attach() -> None:
 
 
 def _attach_clients(admins: str, connects: Path) -> None:
-    dialler, link = vars(client)["Dialler"], vars(client)["ClusterLink"]
-
     # Both `discover` and `prefer_leader` would learn addresses that bypass the proxies.
     def dial(hosts: str, token: object, ca: object, silence_s: float, discover: bool) -> object:
         connects.touch()
-        return dialler(admins, None, None, silence_s, False)
+        return Dialler(admins, None, None, silence_s, False)
 
-    def connect(dialler: object, timeout_s: float, prefer_leader: bool = False) -> object:
-        return link(dialler, timeout_s)
+    def connect(dialler: Dialler, timeout_s: float, prefer_leader: bool = False) -> object:
+        return ClusterLink(dialler, timeout_s)
 
     for name, function in ("Dialler", dial), ("ClusterLink", connect):
         setattr(client, name, function)

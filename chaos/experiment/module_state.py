@@ -35,13 +35,13 @@ class ModuleState:
 
 def _contents(variable: Variable) -> str:
     module, name = variable
-    value: object = getattr(sys.modules[module], name, None)
     try:
+        value: object = getattr(sys.modules[module], name, None)
         if type(value).__module__ == module:
             return repr((value, getattr(value, "__dict__", None)))
         is_data = issubclass(type(value), Collection | int | float | None)
         return repr(value) if is_data else ""
-    except Exception:  # the user's `__repr__` failed, or a thread is changing the value
+    except Exception:  # a lazy import or a `__repr__` failed, or a thread is changing the value
         return "unreadable"
 
 

@@ -14,20 +14,24 @@ _ON_DEMAND: Final = (
 )
 """The entry points, whose lazy imports lead to parts that the program may never use."""
 
+_resolved_modules = {"quorate"}
 
-def load_deferred_imports() -> None:
-    """If all imports are lazy, resolve those of quorate's modules, and of the modules they load."""
-    if sys.get_lazy_imports() != "all":
-        return
-    done = {"quorate"}
-    while names := {name for name in list(sys.modules) if name.startswith("quorate.")} - done:
-        done |= names
-        for module in (
-            sys.modules[name] for name in sorted(names) if not name.startswith(_ON_DEMAND)
-        ):
+
+def resolve_lazy_imports() -> None:
+    """Resolve the lazy imports of quorate's loaded modules, and of the modules that they load."""
+    while names := {n for n in list(sys.modules) if n.startswith("quorate.")} - _resolved_modules:
+        for name in sorted(names):
+            module = None if name.startswith(_ON_DEMAND) else sys.modules[name]
             for attribute, value in list(getattr(module, "__dict__", {}).items()):
                 if type(value) is LazyImportType:
                     getattr(module, attribute)
+            _resolved_modules.add(name)
+
+
+def load_deferred_imports() -> None:
+    """Do what ordinary imports would have done by now, if all imports are lazy."""
+    if sys.get_lazy_imports() == "all":
+        resolve_lazy_imports()
 
 
 def loaded_value(value: object) -> object:

@@ -48,6 +48,7 @@ def main(argv: Sequence[str] | None = None, demo: Demo | None = None) -> int:
         if args.command == "host" and not args.words:
             with collector_paused():
                 run_host = host.run
+                _ = problem_of, tables  # a deploy may replace their files before the host fails
             return run_main.run(run_host(args))
         if args.command == "demo":
             assert demo is not None

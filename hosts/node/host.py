@@ -42,7 +42,7 @@ from quorate.core.errors import (
 from quorate.core.raft.members import Configuration
 from quorate.core.system.fence import unfenced
 from quorate.core.system.forks import keep_loop_from_children, tell_children
-from quorate.core.system.lazy_imports import load_deferred_imports
+from quorate.core.system.lazy_imports import resolve_lazy_imports
 from quorate.core.system.tasks import (
     cancel_and_wait,
     loop_countdown,
@@ -218,7 +218,7 @@ class Host(Client, PublicApi):
         # These slow imports block the loop, so do them before peers expect heartbeats.
         if self.settings.admin is not None:
             import_module(ADMIN_MODULE)
-        load_deferred_imports()
+        resolve_lazy_imports()
         if self.settings.tune_interpreter:
             tune_interpreter()
         loop = asyncio.get_running_loop()
@@ -262,7 +262,7 @@ class Host(Client, PublicApi):
             if (address := self.settings.admin) is not None:
                 self._admin = await import_module(ADMIN_MODULE).start_server(self, address)
                 self.admin_address = self._admin.address
-                load_deferred_imports()  # of the handlers, which the server has loaded by name
+                resolve_lazy_imports()  # of the handlers, which the server has loaded by name
             self._spawn(self.members.maintain(), "maintain members")
             if runtime.bootstrap.ticket:
                 self._spawn(ask_to_join(runtime), "join")

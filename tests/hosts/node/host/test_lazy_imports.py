@@ -52,6 +52,8 @@ async def main():
         assert json.loads(await asyncio.to_thread(http_get, admin, "/v1/kv/tea"))["value"] == 250
         assert await output_of("-m", "quorate", "kv", "get", "tea", "--admin", admin) == "250"
         assert await output_of("-c", sys.argv[2], admin) == "250 TEA 2 job CompareFailed"
+        await host.backup(sys.argv[1] + ".backup")
+        assert json.loads(await asyncio.to_thread(http_get, admin, "/v1/limits")) is not None
         print(sorted(loaded() - started))
 
 asyncio.run(main())
