@@ -400,10 +400,10 @@ def without_details(data: bytes, *, keeps_zones: bool = False) -> bytes:
             decode_value(data)
             pieces = _split_at(_REORDERED, data)
             data = recode(_load_marked(pieces, lambda items, _: dict(sorted(items.items()))))
-    return data if keeps_zones else with_fixed_offsets(data)
+    return data if keeps_zones else _with_fixed_offsets(data)
 
 
-def with_fixed_offsets(data: bytes) -> bytes:
+def _with_fixed_offsets(data: bytes) -> bytes:
     """Return an encoded value without its named zones, and any other bytes as they are."""
     if find_zone(data):
         with suppress(Exception):  # it is not an encoded value
