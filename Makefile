@@ -15,7 +15,8 @@ unexport PYTHONDONTWRITEBYTECODE
 
 LAYERS := core hosts consistency chaos bench
 SLOWEST := --durations 30
-FOLDER := tests
+FOLDER :=
+ONLY :=
 CODE := $(LAYERS) examples tests docs/tools README.md $(wildcard quorate/*.py quorate/*.pyi)
 
 .PHONY: help setup demo docs screenshot test test-rest test-heavy tools test-python test-frameworks test-groups test-timed test-untimed test-live test-computed check check-types check-darwin check-rules soak soak-tests soak-matrix soak-load bench bench-guard stub reference lock clean
@@ -69,8 +70,9 @@ test-python: ## run the whole suite on another Python: make test-python PYTHON=/
 test-frameworks: $(READY) ## download the tests of Celery and LangGraph, and run them on quorate (needs redis-server)
 	$(PY) -m tests.suites
 
-# Runs the cases of a group that match ONLY. A folder may have none, and pytest then exits with 5.
-run_group = $(PYTEST) $(FOLDER) -m "$1$(if $(ONLY), and $(ONLY))" $2 || test $$? = 5
+# Runs the cases of a group that match ONLY. Pytest exits with 5 if there are none, which is an
+# error unless FOLDER is set.
+run_group = $(PYTEST) $(FOLDER) -m "$1$(if $(ONLY), and $(ONLY))" $2 $(if $(FOLDER),|| test $$? = 5)
 
 # Every group runs, also after a failure in another.
 test-groups:

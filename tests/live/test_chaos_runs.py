@@ -43,7 +43,6 @@ OPERATIONS_MIN = 500
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("chaos")]
 
 
-@pytest.mark.heavy_if(lambda workload: workload not in ("register", "sessions"))
 @pytest.mark.parametrize(("workload", "nemesis"), PAIRS)
 def test_the_checks_pass_under_faults(
     workload: str, nemesis: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -11,7 +11,6 @@ from tests.live.processes import HostProcess, cluster, wait_for_leader
 pytestmark = pytest.mark.processes
 
 
-@pytest.mark.heavy(covered_by="test_a_rolling_restart_causes_no_error")
 def test_sigterm_of_each_host_fails_no_write_of_a_sync_client(tmp_path):
     stop = threading.Event()
 

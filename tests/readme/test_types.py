@@ -49,7 +49,6 @@ def mypy(folder, arguments=FILES):
         yield file, int(line), message
 
 
-@pytest.mark.heavy_if(lambda checker: checker is mypy)
 @pytest.mark.parametrize("checker", [pyright, mypy])
 def test_a_type_checker_reports_exactly_the_mistakes(checker, tmp_path):
     shutil.copytree(PROGRAMS, tmp_path, dirs_exist_ok=True)

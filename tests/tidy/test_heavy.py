@@ -6,6 +6,7 @@ import re
 import subprocess
 import sys
 from functools import cache
+from typing import NamedTuple
 
 import pytest
 from hypothesis import given
@@ -18,47 +19,61 @@ from tests.tidy.source import ROOT
 INJECTED_BUG = re.compile(r"inject|bug|mutant|plant|(is|are)_(found|caught|noticed|detected)")
 
 
-@cache
-def sources():
-    return [path.read_text(encoding="utf-8") for path in (ROOT / "tests").rglob("test_*.py")]
+class Function(NamedTuple):
+    name: str
+    parameters: list[str]
+    markers: str
+
+    @property
+    def is_in_ci(self):
+        return not re.search(r"mark\.heavy\(|^SOAK$|skipif\(.*SOAK", self.markers, re.MULTILINE)
 
 
 @cache
-def marked_functions():
-    """Return the name, the heavy marker and the parameters of each function that has one."""
+def functions_of(path):
     return [
-        (node.name, ast.unparse(marker), [argument.arg for argument in node.args.args])
-        for source in sources()
-        if "@pytest.mark.heavy" in source
-        for node in ast.parse(source).body
-        for marker in getattr(node, "decorator_list", ())
-        if ast.unparse(marker).startswith("pytest.mark.heavy")
+        Function(
+            node.name,
+            [argument.arg for argument in node.args.args],
+            "\n".join(map(ast.unparse, node.decorator_list)),
+        )
+        for node in ast.parse(path.read_text(encoding="utf-8")).body
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
     ]
 
 
-def wholly_heavy():
-    """Return the marker of each function that has no case in CI, by the function's name."""
-    return {
-        name: marker for name, marker, _ in marked_functions() if not re.search("heavy_", marker)
-    }
+@cache
+def sources():
+    return {path: path.read_text(encoding="utf-8") for path in ROOT.glob("tests/**/test_*.py")}
 
 
-def test_a_heavy_function_names_a_test_that_ci_runs():
-    in_ci = set(re.findall(r"def (test_\w+)", "".join(sources()))) - wholly_heavy().keys()
-    assert wholly_heavy()
-    for name, marker in wholly_heavy().items():
-        covered_by = re.search(r"covered_by='(\w+)'", marker)
-        assert covered_by and covered_by[1] in in_ci, f"{name} needs covered_by='a test of CI'"
+def functions_near(text):
+    """Return the functions of the test files that contain a text."""
+    paths = [path for path, source in sources().items() if text in source]
+    return [function for path in paths for function in functions_of(path)]
+
+
+def test_a_heavy_function_names_one_test_that_ci_runs():
+    heavy = [one for one in functions_near("mark.heavy(") if "mark.heavy(" in one.markers]
+    assert heavy
+    for function in heavy:
+        named = re.search(r"covered_by='(\w+)'", function.markers)
+        assert named, f"{function.name} needs covered_by="
+        covers = [one for one in functions_near(named[1]) if one.name == named[1]]
+        assert [one.is_in_ci for one in covers] == [True], function.name
 
 
 def test_no_injected_bug_is_heavy():
-    for name, _, parameters in marked_functions():
-        assert not any(map(INJECTED_BUG.search, (name, *parameters))), name
+    for name, parameters, markers in functions_near("mark.heavy"):
+        if "mark.heavy" in markers:
+            assert not any(map(INJECTED_BUG.search, (name, *parameters))), name
 
 
-def test_ci_runs_the_tests_of_each_consistency_level():
-    names = {test.partition("::")[2] for level in LEVELS for test in level.checked_by}
-    assert names.isdisjoint(wholly_heavy())
+def test_ci_runs_the_tests_of_each_guarantee_of_stores():
+    for test_id in (test_id for level in LEVELS for test_id in level.checked_by):
+        path, name = test_id.split("::")
+        functions = functions_of(ROOT / "tests" / path)
+        assert [one.is_in_ci for one in functions if one.name == name] == [True], test_id
 
 
 @given(st.lists(st.integers(1, 6), min_size=1, max_size=3))

@@ -40,7 +40,6 @@ def empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "path", list(sys.path))
 
 
-@pytest.mark.heavy_if(lambda name: name not in ("leader-failover", "minority-partition"))
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=[SOAK] if name in MODULES else []) for name in examples()]
 )

@@ -62,7 +62,6 @@ def test_no_message_is_claimed_after_a_shutdown_has_begun():
     assert report.verdict == "held", report.findings
 
 
-@pytest.mark.heavy_if(lambda seed: seed != 3142)
 @pytest.mark.parametrize("seed", [3142, 3143])
 def test_nothing_is_planned_by_the_stale_time_of_a_restarted_host(seed):
     task = BatchOptions((ATTEMPTS,))
@@ -76,7 +75,6 @@ def test_a_supervisor_keeps_its_backoff_when_its_commit_fails():
     assert report.verdict == "held", report.findings
 
 
-@pytest.mark.heavy_if(lambda seed: seed != 6113)
 @pytest.mark.parametrize("seed", [6095, 6113])
 def test_stopping_all_hosts_at_once_costs_at_most_one_attempt(seed):
     task = BatchOptions((ATTEMPTS,))

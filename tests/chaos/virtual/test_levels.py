@@ -19,7 +19,7 @@ def test_the_first_seeds_have_one_three_and_five_hosts():
     assert {BATCH.options(seed).hosts for seed in range(3)} == {1, 3, 5}
 
 
-@pytest.mark.heavy_if(lambda seed: seed not in (0, 920021))
+@pytest.mark.heavy_if(lambda seed: seed in SEEDS[1:])
 @pytest.mark.parametrize("seed", sorted({*SEEDS, *known_seeds("levels")}))
 def test_a_key_has_one_value_under_faults(seed):
     report = BATCH.run(BATCH.options(seed))

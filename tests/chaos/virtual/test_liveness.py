@@ -167,7 +167,6 @@ def test_the_busy_link_of_a_host_with_narrow_links_is_not_relayed(
     assert not changes
 
 
-@pytest.mark.heavy(covered_by="test_a_faulty_follower_harms_no_healthy_host")
 @pytest.mark.parametrize("case", REGRESSIONS)
 def test_a_seed_that_found_a_fault_holds(case: str) -> None:
     faults = [fault for fault in FAULTS if fault != "slow_lookups"]  # as when they were found

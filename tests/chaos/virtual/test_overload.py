@@ -167,7 +167,6 @@ def test_a_narrow_link_is_not_flooded(seed: int) -> None:
     assert report.verdict == "held", report.findings
 
 
-@pytest.mark.heavy_if(lambda seed: seed == 7500184)
 @pytest.mark.parametrize(
     ("scenario", "seed"),
     [(7500184, 7500184), (7600016, 2), (7600016, 9)],

@@ -89,7 +89,6 @@ def test_every_program_holds(first, monkeypatch):
         assert counts[name], f"the batches have no {name}"
 
 
-@pytest.mark.heavy(covered_by="test_every_program_holds")
 @pytest.mark.parametrize("seed", [2737, 81072, 83542, 84181, 85387, 151069])
 def test_a_program_that_once_failed_holds(seed):
     """These seeds failed before the omitted features existed, which change a batch's timing."""

@@ -35,7 +35,6 @@ def in_a_process_of_its_own(hash_seed: str, folder: Path) -> list[str]:
     ).stdout.split()
 
 
-@pytest.mark.heavy(covered_by="test_a_seed_gives_the_same_run_in_every_process")
 def test_a_seed_gives_the_same_run_in_every_process_and_checkout(tmp_path: Path) -> None:
     (tmp_path / "quorate").symlink_to(Path(quorate.__file__).parent)
     tasks = [BatchOptions((name,), seconds=2.0) for name in SUBJECTS]

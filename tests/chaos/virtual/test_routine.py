@@ -42,7 +42,6 @@ def test_a_seed_holds(seed, hosts):
     assert report.counts["ordered"] >= 20
 
 
-@pytest.mark.heavy_if(lambda seconds: seconds > 60)
 @pytest.mark.parametrize(
     ("seed", "seconds"),
     [(7100046, 10.0), (7100242, 31.0), (7200047, 10.0), (7300249, 70.0), (7800096, 70.0)],
