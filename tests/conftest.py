@@ -16,6 +16,7 @@ import signal
 import pytest
 from hypothesis import Phase, settings
 
+from quorate.core.system.lazy_imports import resolve_lazy_imports
 from quorate.core.telemetry import usage_warnings
 from quorate.hosts.settings.interpreter import tune_interpreter
 from tests import async_tests, fair_time, groups, heavy, hypothesis_constants
@@ -43,6 +44,11 @@ def pytest_configure(config):
     config.pluginmanager.register(groups)
     config.pluginmanager.register(heavy)
     config.pluginmanager.register(loopback_plugin)
+
+
+def pytest_collection_finish():
+    # A lazy import that a test resolved while it patches the target would keep the patch.
+    resolve_lazy_imports()
 
 
 @pytest.fixture
