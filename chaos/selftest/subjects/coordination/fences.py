@@ -12,6 +12,7 @@ from quorate.chaos.virtual.world import World
 from quorate.core.errors import LockLost, QuorateError
 from quorate.core.machine import commands
 from quorate.core.machine.machine import Machine
+from quorate.core.machine.records import LockRecord
 from quorate.core.machine.write_batch import STORE_PREFIX, TOPICS
 from quorate.hosts.node.host import Host
 from quorate.hosts.topics import rows
@@ -77,6 +78,8 @@ class FencesSubject(RepeatedCallSubject):
         record = state.lock(NAME) if lock == "lock" else state.election(NAME)
         if record is None:
             return
+        if token != (record.token if isinstance(record, LockRecord) else record.term):
+            return  # this host's copy lags, and has the lease of an earlier grant
         operator = self._rng.choice(list(self.world.running()))
         answer = asyncio.get_running_loop().create_future()
 
