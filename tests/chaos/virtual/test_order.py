@@ -99,3 +99,15 @@ def test_a_fault_excuses_only_what_it_delays(first, second, delayed, is_excused,
     checker.on_handled(1)
     checker.on_handled(0)
     assert (not world.findings) == (is_excused and not is_strict)
+
+
+@pytest.mark.parametrize("is_strict", [False, True])
+@pytest.mark.parametrize("repeats", [1, 2])
+def test_a_lost_host_excuses_one_repeat_of_an_ask(repeats, is_strict):
+    world = World(0, 0)
+    checker = OrderChecker(world, is_strict, sent=[], pending=[])
+    checker.on_sent(ask := Sent(0, "ask", "job", "log", None, is_stale=False))
+    ask.repeats_allowed = 1
+    for _ in range(1 + repeats):
+        checker.on_handled(0)
+    assert (not world.findings) == (repeats == 1 and not is_strict)

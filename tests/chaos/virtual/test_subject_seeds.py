@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.chaos.selftest.catalogue import SUBJECTS
-from quorate.chaos.selftest.seeds import BatchOptions
+from quorate.chaos.selftest.seeds import BatchOptions, known_seeds
 from tests.amounts import amount
 
 pytestmark = pytest.mark.slow
@@ -12,7 +12,7 @@ FIRST_SEED = 100
 """The tests of single subjects have the seeds below."""
 
 
-@pytest.mark.heavy_if(lambda seed: seed > FIRST_SEED)
+@pytest.mark.heavy_if(lambda subject, seed: seed not in (FIRST_SEED, *known_seeds(subject)))
 @pytest.mark.parametrize("subject", SUBJECTS)
 @pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + amount(21, soak=100)))
 def test_a_seed_holds(seed, subject):

@@ -3,6 +3,7 @@
 The receivers have one priority and no shared methods, so turns start in the order of the mailbox.
 """
 
+from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Final
 
@@ -39,6 +40,8 @@ class Sent:
         """Kind -> a later message of that kind that was handled first."""
         self.delays: set[tuple[str, ...]] = set()
         """For each recorded delay, the kinds that it affects. Other kinds may pass the message."""
+        self.repeats_allowed = 0
+        """How often a job has sent this ask again, because its agent's host was lost."""
 
     def __str__(self) -> str:
         return f"message {self.number} ({self.kind}) from {self.sender} to {self.target}"
@@ -56,6 +59,10 @@ class Sent:
             return True
         # For the next turn, the earlier one has ended, even if the two share a commit.
         return not self.turn.closed and self.turn is not earlier.turn
+
+
+ask_of_job: Final = ContextVar[Sent | None]("ask_of_job", default=None)
+"""The ask that the current task of a job makes."""
 
 
 @dataclass(eq=False)
@@ -87,6 +94,8 @@ class OrderChecker:
                     find(f"{message} was passed by {later}")
             for earlier in message.ahead:
                 earlier.passed_by[message.kind] = message
+        elif message.repeats_allowed and not self.is_strict:
+            message.repeats_allowed -= 1
         elif self.is_strict or message.kind not in GUARANTEED:
             find(f"{message} was handled twice, or although it was refused")
 

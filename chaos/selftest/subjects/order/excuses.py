@@ -1,11 +1,21 @@
-"""Records the faults after which a message may be passed."""
+"""Records the faults after which a message may be passed or repeated."""
 # pyright: reportPrivateUsage=false
 
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 from quorate.chaos.patches import Change
-from quorate.chaos.selftest.subjects.order.checker import QUEUED, STORED, UNSTORED, OrderChecker
+from quorate.chaos.selftest.subjects.order.checker import (
+    QUEUED,
+    STORED,
+    UNSTORED,
+    OrderChecker,
+    ask_of_job,
+)
+from quorate.core.errors import OutcomeUnknown
 from quorate.hosts.agents.activation.activation import Activation
+from quorate.hosts.agents.messaging import invocation
+from quorate.hosts.agents.messaging.ask_retry import HOST_LOST, through_failovers
 from quorate.hosts.agents.messaging.route_flushes import FLUSH_TIMEOUT_S
 from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.tell_queues import PendingTell, TellQueues
@@ -45,7 +55,22 @@ def probes(checker: OrderChecker) -> tuple[Change, ...]:
         if router._now() >= until or not router._can_route(target):
             checker.excuse(target, UNSTORED)
 
+    async def repeat_watched(
+        attempt: Callable[[float | None], Awaitable[Any]], timeout: float | None
+    ) -> Any:
+        async def attempt_and_count(left_s: float | None) -> Any:
+            try:
+                return await attempt(left_s)
+            except OutcomeUnknown as error:
+                # The result of a turn without an effect is not stored, so the turn runs again.
+                if HOST_LOST in vars(error) and (message := ask_of_job.get()):
+                    message.repeats_allowed += 1
+                raise
+
+        return await through_failovers(attempt_and_count, timeout)
+
     return (
+        (invocation, "through_failovers", repeat_watched),
         (TellQueues, "_attempt", attempt_watched),
         (DurableMessages, "take_earlier", take_watched),
         (MessageRouter, "confirm_arrival", confirm_watched),

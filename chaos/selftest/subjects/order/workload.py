@@ -13,6 +13,7 @@ from quorate.chaos.selftest.subjects.order.checker import (
     UNSTORED,
     OrderChecker,
     Sent,
+    ask_of_job,
 )
 from quorate.core.system.tasks import retrieve_error
 from quorate.hosts.agents.model.turn import current_turn
@@ -65,8 +66,10 @@ class Senders:
         """Handle a job, whose asks the host keeps waiting or resends instead of failing them."""
 
         async def ask() -> None:
-            number = self._record(sender, SLOW_LOG, "ask").number
-            await host.agents.get(SLOW_LOG).take(number, host.settings.timeout_s / ASKS_PER_TIMEOUT)
+            message = self._record(sender, SLOW_LOG, "ask")
+            ask_of_job.set(message)
+            work_s = host.settings.timeout_s / ASKS_PER_TIMEOUT
+            await host.agents.get(SLOW_LOG).take(message.number, work_s)
 
         await asyncio.gather(*(ask() for _ in range(BURST_ASKS)), return_exceptions=True)
 
