@@ -185,7 +185,7 @@ def test_injected_bug_a_token_is_not_checked(monkeypatch, in_cluster):
 
 
 @served
-async def test_a_fence_that_cannot_be_checked_is_refused(host, http, url):
+async def test_a_fence_that_cannot_be_checked_is_refused(host, http, url, /):
     ask = partial(send, http, url)
     async with host.lock("l", shared=True) as shared:
         for query in ("lock=l", "token=1", "lock=&token=1", "lock=l&election=l&token=1"):
