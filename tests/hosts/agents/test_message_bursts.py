@@ -239,7 +239,10 @@ async def test_tells_wait_for_an_agent_that_their_proxy_starts():
         assert handled == list(range(1101))
 
 
-@pytest.mark.parametrize(("at", "to"), [("a", "b"), ("b", "a"), ("b", "c"), ("c", "b")])
+MOVES = [("b", "c"), ("c", "b"), ("a", "b"), ("b", "a")]
+
+
+@pytest.mark.parametrize(("at", "to"), MOVES)
 async def test_old_tells_follow_their_agent_ahead_of_new_ones(at, to):
     async with started(at, size=3) as (cluster, recorder):
         for number in range(45):
@@ -308,7 +311,8 @@ async def test_a_burst_of_large_replies_waits_for_the_link():
 def test_overtaken_tells_are_noticed(monkeypatch, bug):
     monkeypatch.setattr(*bug)
     with pytest.raises(AssertionError):
-        run_test(test_old_tells_follow_their_agent_ahead_of_new_ones, at="c", to="b")
+        for at, to in MOVES:  # the simulated timing decides which of them shows the bug
+            run_test(test_old_tells_follow_their_agent_ahead_of_new_ones, at=at, to=to)
 
 
 def test_a_tell_that_expires_in_the_mailbox_is_noticed(monkeypatch):
