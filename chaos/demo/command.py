@@ -22,7 +22,6 @@ from typing import Any, cast
 from quorate.chaos.demo import failover
 from quorate.chaos.demo.view import View
 lazy from quorate.chaos.demo import agents, levels
-lazy from quorate.chaos.demo.terminal_view import LiveView
 
 TERMINATED = 128 + signal.SIGTERM
 
@@ -61,5 +60,7 @@ def _choose_view(args: argparse.Namespace) -> View:
     """Choose the output: none for `--json`, live on a terminal with rich, otherwise plain lines."""
     if not (args.json or args.plain) and sys.stdout.isatty():
         with suppress(ImportError):
+            from quorate.chaos.demo.terminal_view import LiveView  # needs the optional rich
+
             return LiveView()
     return View(silent=args.json)
