@@ -4,7 +4,7 @@ lazy from typing import Final  # it would take most of the time of `import quora
 
 VERSION = "0.6.0"
 
-COMMAND_VERSION: Final = 12
+COMMAND_VERSION: Final = 13
 """The newest version of the log's commands. `docs/internals/formats.md` lists the versions."""
 
 PREVIOUS_RELEASE: Final = "0.5.0"
@@ -15,6 +15,9 @@ COMMAND_VERSION_MIN: Final = 12
 
 SAFE_DEFAULTS_VERSION: Final = 12
 """From this command version on, writes carry their fences, and request IDs their fingerprints."""
+
+CALL_RULES_VERSION: Final = 13
+"""From this command version on, hosts record and send what the rules for calls need."""
 
 GUARDED_VERSION: Final = 8
 """From this command version on, a data folder records the version, and a release that does not

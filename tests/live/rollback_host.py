@@ -1,8 +1,9 @@
 """Starts hosts, puts a job and prints what they hold. It runs on every release since c28c9a2.
 
 Usage: `rollback_host.py FOLDER JOB OPTIONS`, where OPTIONS is JSON with these optional keys:
-`settings` of the host; `large`, to store a large value; `backup`, a file to write; and `crash_at`,
-the number of the storage commit at which the process dies, counted from the switch.
+`settings` of the host; `large`, to store a large value; `backup`, a file to write; `finalize`, to
+finalize the upgrade; and `crash_at`, the number of the storage commit at which the process dies,
+counted from the switch.
 """
 
 import asyncio
@@ -52,6 +53,8 @@ async def main(folder, job, options):
     async with quorate.Host("a", data=folder, **options.get("settings", {})) as host:
         await host.ready(60)
         await host.kv.put("short-lived", 1, ttl=60, timeout=60)  # waits for the switch
+        if options.get("finalize"):
+            await host.finalize_upgrade(timeout=60)
         queue = host.queue("mail")
         await queue.put("hello", request_id=job, timeout=60)
         if options.get("large"):

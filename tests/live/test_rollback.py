@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 import quorate
-from quorate.core.version import COMMAND_VERSION_MIN
+from quorate.core.version import COMMAND_VERSION, COMMAND_VERSION_MIN
 from quorate.core.wire.port_allocator import free_addresses
 from tests.live import rollback_host
 from tests.live.releases import COMMAND_VERSIONS, PREVIOUS, file_contents, run_python, source_tree
@@ -60,6 +60,9 @@ def test_an_upgrade_from_the_previous_release_can_be_rolled_back(tmp_path):
     for data in (folder, restored):
         rolled_back = run(old, data, "5")
         assert (rolled_back["jobs"], rolled_back["large"]) == (["1", "2", "3", "4", "5"], 1)
+
+    assert run(ROOT, folder, "6", settings=settings, finalize=True)["version"] == COMMAND_VERSION
+    assert is_refused(old, folder)
 
 
 @pytest.mark.parametrize("commit", [*RELEASES, "f6475690", "650d17a1", "16949e80"])

@@ -9,7 +9,6 @@ from quorate.core.wire.peer_metadata import checked
 from quorate.hosts.operations.formatting import tables
 from tests.hosts.node.host.support import on_cluster
 from tests.hosts.runs.hosts import pause
-from tests.scenarios import lower_floor
 
 pytestmark = pytest.mark.slow
 
@@ -18,8 +17,7 @@ FORMER = COMMAND_VERSION - 1
 
 @pytest.fixture
 def old_hosts(monkeypatch):
-    """Return the set of hosts that announce only `FORMER`, which becomes the floor."""
-    lower_floor(monkeypatch, FORMER)
+    """Return the set of hosts that announce only `FORMER`."""
     announcement, old = CommandVersions.announcement, set()
 
     def announce(self):
