@@ -269,6 +269,7 @@ KINDS: Final = (
     "agents_failed",
     "paused",
     "runs_suspended",
+    "undo_waits",
     "queue_unserved",
     "topic_backlog",
     "messages_deleted",
@@ -663,14 +664,26 @@ def _of_stalled_work(stalled: dict[str, Any]) -> Iterator[DetectedProblem]:
         yield DetectedProblem("agents_unplaced", [], what, f"{remedy}.", cause)
     if count := stalled.get("suspended"):
         what = f"{_count(count, 'run')} {'is' if count == 1 else 'are'} suspended"
-        reasons = [f"{run['id']!r} ({run['reason']:.400})" for run in stalled["examples"]]
-        more = " and others" if count > len(reasons) else ""
         remedy = (
             "Deploy code that can replay a suspended run, and it resumes automatically; or end "
             "it with `quorate run cancel ID`. `quorate run list --status suspended` lists them "
             "all."
         )
-        yield DetectedProblem("runs_suspended", [], what, remedy, ", ".join(reasons) + more)
+        examples = _examples(stalled["examples"], count)
+        yield DetectedProblem("runs_suspended", [], what, remedy, examples)
+    if count := stalled.get("undo_waits"):
+        what = f"the undo of {_count(count, 'failed run')} waits for a decision"
+        remedy = (
+            "Fix the cause and continue such a run with `quorate run retry ID`, or undo its steps "
+            "with `quorate run cancel ID`. `quorate run list --status failed` marks them all."
+        )
+        examples = _examples(stalled["undo_examples"], count)
+        yield DetectedProblem("undo_waits", [], what, remedy, examples)
+
+
+def _examples(runs: Sequence[dict[str, str]], count: int) -> str:
+    reasons = [f"{run['id']!r} ({run['reason']:.400})" for run in runs]
+    return ", ".join(reasons) + (" and others" if count > len(reasons) else "")
 
 
 def _of_topics(backlogs: dict[str, Backlog]) -> Iterator[DetectedProblem]:

@@ -221,7 +221,7 @@ async def overview(call: Call, request: Empty) -> Object:
 
 class Failures(Struct):
     runs: Annotated[int | None, "Null if there are too many runs to count"]
-    undos: Annotated[list[str], "The IDs of the runs whose undo has failed"]
+    undos: Annotated[list[str], "The IDs of the runs whose undo has failed or waits"]
     undos_more: Annotated[bool, "Older runs were not examined"]
     queues: Annotated[dict[str, int], "The number of dead letters in each queue that has any"]
     topics: Annotated[dict[str, int], "The same for topics"]

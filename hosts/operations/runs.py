@@ -83,6 +83,7 @@ class Run(Struct):
     suspended: Annotated[str | None, Meta(description="Why the current code cannot replay the run")]
     steps: int
     not_undone: list[str] | UnsetType = UNSET
+    undo_waits: Annotated[bool, Meta(description="It awaits a retry or cancel")] | UnsetType = UNSET
     key: str | UnsetType | None = UNSET
     queued: Annotated[bool, Meta(description="It waits for a slot of its key")] | UnsetType = UNSET
     error_type: str | UnsetType | None = UNSET
@@ -158,6 +159,7 @@ def _show_runs(body: Any, args: Namespace) -> str:
     rows = [{name: run.get(name) for name in columns} for run in body["runs"]]
     for row, run in zip(rows, body["runs"], strict=True):
         row["age"] = None if row["age"] is None else str(timedelta(seconds=row["age"]))
+        row["status"] = f"{run['status']}{', undo waits' if run.get('undo_waits') else ''}"
         row["error"] = next((run[name] for name in reasons if run.get(name)), None)
         if row["error"] == run.get("error") and run.get("error_type"):
             row["error"] = f"{run['error_type']}: {run['error']}"
@@ -470,7 +472,7 @@ class CancelledRun(Id):
 
 
 def _show_cancelled(body: Any, args: object) -> str:
-    ended = "has already ended; only its failed undos, if any, are retried"
+    ended = "has already ended; only the steps that are not undone yet, if any, are undone"
     return f"{body['id']} {ended if body.get('already_ended') else 'is being cancelled'}"
 
 
@@ -484,7 +486,8 @@ def _show_cancelled(body: Any, args: object) -> str:
 async def cancel(call: Call, request: RunWithEtag) -> CancelledRun:
     """Cancel a run and undo its steps.
 
-    If the run has already ended, `already_ended` is true and only its failed undos are retried.
+    If the run has already ended, `already_ended` is true, and only its `not_undone` steps are
+    undone.
     """
     run, once = await find(call, request), call.group.once
     ended = run.status in ("done", "failed", "cancelled")

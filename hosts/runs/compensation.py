@@ -16,10 +16,11 @@ from quorate.core.values.typed.type_hints import function_hints
 from quorate.hosts.agents.model.log_context import working
 from quorate.hosts.runs.child_links import Link, links_of
 from quorate.hosts.runs.function_refs import NAMELESS, resolve
-from quorate.hosts.runs.rows import UNDO, StepRow, kind_of, with_failed_undos
+from quorate.hosts.runs.rows import UNDO, StepRow, kind_of, stored_run, with_failed_undos
 from quorate.hosts.runs.run_handle_service import RunHandleService
 from quorate.hosts.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.runs.steps import StepCall
+from quorate.hosts.runs.watch import find_run
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -45,13 +46,20 @@ def steps_to_undo(journal: Journal, asked: Mapping[str, StepCall]) -> list[str]:
 
 
 def _children_to_undo(activation: Activation, work: StepRunner) -> dict[str, StepCall]:
-    """Return an undo for each attached child with a failed undo, so that the parent shows it."""
+    """Return an undo for each attached child that is not undone, so that the parent shows it.
+
+    Only the `cancel()` of the parent starts the undo of a child that waits for a person.
+    """
     group = activation.group
     journal = work.children.journal
 
     async def undo(link: Link, child: RunHandleService) -> None:
-        if link.retries < journal.run.retries:  # the parent has ended before, so retry the undo
+        run = stored_run(group.machine, child.id)
+        waits = run is not None and run.undo_waits
+        if waits or link.retries < journal.run.retries:  # or its undo has only just failed
             await child.cancel({})
+            if waits and run and run.key and run.key == journal.run.key:
+                return  # it may need the slot that the parent holds
             await work.children.wait_ended(child.id)
         if child.not_undone():
             raise Refused(child.describe()["error"])
@@ -60,6 +68,7 @@ def _children_to_undo(activation: Activation, work: StepRunner) -> dict[str, Ste
         f"child {link.child}": StepCall(undo, (link, child), is_internal=True)
         for _, link in links_of(group.machine, journal.id)
         if not link.detached and (child := RunHandleService(group, link.child)).not_undone()
+        if journal.run.cancelled or not find_run(group, link.child)[1].undo_waits
     }
 
 

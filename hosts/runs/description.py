@@ -97,6 +97,7 @@ def describe(
         "changed": group.time.to_wall_ms(run.changed_ms) / 1000,
         "error": None if run.error is None else run.error[1],
         "suspended": run.suspended or None,
+        "undo_waits": run.awaits_decision,
         "steps": count_steps(group, id_),
         "key": run.key or None,
         "queued": place is not None and bool(place.position),

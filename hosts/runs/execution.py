@@ -23,6 +23,7 @@ from quorate.core.errors import (
 )
 from quorate.core.system.clock import NO_TIMER, Timer
 from quorate.core.system.tasks import shield, start_task
+from quorate.core.version import CALL_RULES_VERSION
 from quorate.hosts.agents.model.classes import CodeNeed
 from quorate.hosts.agents.model.envelope import decode_call, error_parts
 from quorate.hosts.agents.model.log_context import belong_to, working
@@ -44,6 +45,7 @@ from quorate.hosts.runs.retry_plan import unhandled_failures
 from quorate.hosts.runs.rows import CONTINUE, ENDING, RUNS, WARNING, RunRow
 from quorate.hosts.runs.step_runner import StepRunner, with_traceback
 from quorate.hosts.runs.timeline import Active
+from quorate.hosts.runs.waiting_undo import waiting_undos
 from quorate.hosts.runs.watch import suspension_text
 from quorate.hosts.user_code.failures import as_agent_error
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX
@@ -162,10 +164,16 @@ class RunExecution:
             self.has_continued = True
         elif outcome.error is not None:
             self._error = outcome.error
-            await self._fail(body, self._failed(body, outcome, self._why(outcome.error)))
+            waits = body.undo_waits(outcome.error) if self._has_call_rules() else None
+            run = self._failed(body, outcome, self._why(outcome.error), undo_waits=waits)
+            await (self._fail_without_undo(run) if waits else self._fail(body, run))
         else:
             await self._work.doubts.report_unfinished(body.cancelled_steps)
             await self._succeed(outcome)
+
+    def _has_call_rules(self) -> bool:
+        """Whether an undo can wait. A host of 0.5.0 would never undo such a run, and delete it."""
+        return self._group.machine.command_version >= CALL_RULES_VERSION
 
     async def _succeed(self, outcome: Outcome) -> None:
         journal = self.journal
@@ -244,6 +252,7 @@ class RunExecution:
             journal.load,
             self._known_patches,
         )
+        body.mistakes_fail = self._has_call_rules()
         executor.sequencer = body.sequencer
         body.record_plain_calls(self._group)
         if live is not None:
@@ -316,14 +325,26 @@ class RunExecution:
             text += f"; it ended with {describe_error(error)}"
         return Cancelled(text)
 
-    def _failed(self, body: Body, outcome: Outcome, error: QuorateError) -> RunRow:
+    def _failed(
+        self, body: Body, outcome: Outcome, error: QuorateError, *, undo_waits: bool | None = None
+    ) -> RunRow:
         run = self.journal.run
         position = body.history.position
         if outcome.mismatch:  # the body did not get to see what it had handled before
             position = max((row.number for row in self.journal.steps.values()), default=0)
         handled = position if run.cancelled else body.history.last_asked
         causes = unhandled_failures(self.journal.steps, outcome.causes, position, handled=handled)
-        return run._replace(error=with_traceback(error), causes=causes, suspended="")
+        failure = with_traceback(error, undo_waits=undo_waits)
+        return run._replace(error=failure, causes=causes, suspended="")
+
+    async def _fail_without_undo(self, run: RunRow) -> None:
+        """End the run, and leave its steps and its children as they are."""
+        await self._work.doubts.report_unfinished()
+        if self.journal.run.cancelled:  # a person has decided meanwhile
+            await self._fail(self._body, run._replace(cancelled=True))
+            return
+        waits = bool(waiting_undos(self._group.machine, self.id))
+        await self._end("failed", error=run.error, causes=run.causes, undo_waits=waits)
 
     async def _fail(self, body: Body | None, run: RunRow) -> None:
         journal = self.journal
@@ -336,9 +357,8 @@ class RunExecution:
             await self._work.children.cancel_all()
         await self._work.doubts.report_unfinished()
         failure = await undo_steps(self.activation, journal, self._work, undos, failure)
-        await self._end(
-            "cancelled" if _was_cancelled(run) else "failed", error=failure, causes=run.causes
-        )
+        status = "cancelled" if _was_cancelled(run) else "failed"
+        await self._end(status, error=failure, causes=run.causes, undo_waits=False)
 
     async def _keep(self, run: RunRow) -> None:
         """Commit the run's row, and log its failure if this commit is the first to record it."""
@@ -346,6 +366,7 @@ class RunExecution:
         await self.journal.keep(RUNS, self.id, run.encode())
         if run.error is not None and not had_failed and not _was_cancelled(run):
             text = f"run {self.id!r} ({run.method} of agent {run.agent!r}) failed"
+            text += ", and its undo waits for retry() or cancel()" if run.undo_waits else ""
             self._group.failures.failed("runs", text, self._error or run.error[1])
 
     async def _end(self, status: str, **fields: Any) -> None:
@@ -385,7 +406,11 @@ class RunExecution:
             return
         changed_ms = run.changed_ms if run.suspended else journal.now_ms()
         marked = run._replace(
-            suspended=reason, was_suspended=True, changed_ms=changed_ms, awaits_move=awaits_move
+            suspended=reason,
+            suspended_for="code" if bug is None else "",
+            was_suspended=True,
+            changed_ms=changed_ms,
+            awaits_move=awaits_move,
         )
         if await journal.replace_run(marked) and reason != run.suspended and not awaits_move:
             self._context.on_problem(suspension_text(self.id, marked))

@@ -387,9 +387,10 @@ class LocalRuns(Deliveries):
         return run
 
     def _needs_slot(self, journal: Journal, run: RunRow) -> bool:
-        """Whether a run with a key must not execute yet. Undoing its steps needs no slot."""
+        """Whether a run with a key must not execute yet. An undo needs a slot only if it waited."""
         only_undoes = run.error is not None or (run.cancelled and bool(journal.steps))
-        return not only_undoes and not concurrency_keys.has_slot(self._group.machine, journal.id)
+        needs_slot = run.undo_waits or not only_undoes
+        return needs_slot and not concurrency_keys.has_slot(self._group.machine, journal.id)
 
     async def _hold_back(self, id_: str, run: RunRow) -> None:
         """Queue a run that is due but has no slot, or end it if it was cancelled.
@@ -400,7 +401,7 @@ class LocalRuns(Deliveries):
         place = concurrency_keys.place_of(self._group.machine, id_)
         record = machine.kv_get(id_, RUNS)
         assert record is not None
-        if run.cancelled:
+        if run.cancelled and not run.undo_waits:
             why = error_parts(Cancelled(f"run {id_!r} was cancelled"))
             ended = run._replace(status="cancelled", error=why, changed_ms=self.now_ms())
             writes = [run_write(id_, ended), waking(id_, run)]

@@ -20,6 +20,7 @@ from quorate.hosts.runs.child_links import (
     open_children,
 )
 from quorate.hosts.runs.rows import (
+    FOREVER_MS,
     LINK,
     MAIL,
     PIECES,
@@ -54,7 +55,7 @@ if TYPE_CHECKING:
 # A child that its parent keeps leaves the index, and returns to it when its link is deleted.
 
 ENDED: Final = "quorate.runs.ended"
-"""The index of ended runs: `time of the end*id`."""
+"""The index of ended runs: `time of the end*id`. A run whose undo waits has `FOREVER_MS`."""
 PARTS: Final = (STEPS, MAIL, PIECES, RUN_ARGUMENTS)
 """The namespaces of the other rows of a run, whose keys start with `id*`."""
 KEPT_S: Final = 7 * 86_400.0
@@ -83,7 +84,11 @@ def closing(machine: Machine, listed: KvRecord, run: RunRow | None) -> Command:
     """
     same = [same_revision(listed, OPEN_RUNS)]
     writes = [commands.delete(listed.key, OPEN_RUNS)]
-    writes += [] if run is None else [indexing(agent_and_id(listed.key)[1], run)]
+    if run is not None:
+        id_ = agent_and_id(listed.key)[1]
+        if machine.kv_get(waited := _ended_key(FOREVER_MS, id_), ENDED):
+            writes += [] if run.undo_waits else [commands.delete(waited, ENDED)]
+        writes.append(indexing(id_, run))
     key = open_key(run.parent[1], run.parent[0]) if run is not None and run.parent else ""
     if key and machine.kv_get(key, OPEN_RUNS) is not None:
         same.append(commands.compare(key, "exists", "=", True, ns=OPEN_RUNS))
@@ -95,14 +100,26 @@ def _ended_key(ended_ms: int, id_: str) -> str:
     return f"{max(0, ended_ms):014x}*{id_}"
 
 
+def _index_key(id_: str, run: RunRow) -> str:
+    return _ended_key(FOREVER_MS if run.undo_waits else run.changed_ms, id_)
+
+
+def awaiting_decision(machine: Machine) -> Iterator[tuple[str, RunRow]]:
+    """Yield the failed runs whose undo waits for a person. They do not expire."""
+    for listed in machine.kv_rows(_ended_key(FOREVER_MS, ""), ENDED):
+        id_ = listed.key.partition("*")[2]
+        if (run := stored_run(machine, id_)) is not None and run.awaits_decision:
+            yield id_, run
+
+
 def indexing(id_: str, run: RunRow) -> Command:
     """Return the write that adds an ended run to the index."""
-    return commands.put(_ended_key(run.changed_ms, id_), codec.dumps(None), ns=ENDED)
+    return commands.put(_index_key(id_, run), codec.dumps(None), ns=ENDED)
 
 
 def is_indexed(machine: Machine, id_: str, run: RunRow) -> bool:
     """Return whether the index lists an ended run."""
-    return machine.kv_get(_ended_key(run.changed_ms, id_), ENDED) is not None
+    return machine.kv_get(_index_key(id_, run), ENDED) is not None
 
 
 def retention_s(machine: Machine) -> float:
@@ -123,11 +140,13 @@ def next_deletes(machine: Machine, record: KvRecord) -> list[Command]:
     finishes an interrupted deletion, and `retry()` refuses the run.
     """
     id_ = record.key
-    room = DELETES_AT_ONCE - 3
+    room = DELETES_AT_ONCE - 4
     deletes = list(islice(_part_deletes(machine, id_), room))
     run = read_run(record.value)
     if len(deletes) < room:
-        unlist = [commands.delete(_ended_key(at_ms, id_), ENDED) for at_ms in (0, run.changed_ms)]
+        keys = [_ended_key(0, id_), _ended_key(run.changed_ms, id_)]
+        keys += [waited] if machine.kv_get(waited := _ended_key(FOREVER_MS, id_), ENDED) else []
+        unlist = [commands.delete(key, ENDED) for key in keys]
         return [*deletes, *unlist, commands.delete(id_, RUNS)]
     if is_being_deleted(machine, id_):
         return deletes
@@ -239,7 +258,7 @@ class RunCollector(RunCleanup):
             return  # the next pass decides
         if not run.is_over:
             yield same, [unlist]
-        elif listed.key not in (_ended_key(0, id_), _ended_key(run.changed_ms, id_)):
+        elif listed.key not in (_ended_key(0, id_), _index_key(id_, run)):
             yield same, [unlist, indexing(id_, run)]  # it was retried, and ended again
         elif parent is not None and is_kept_by(machine, parent, row):
             yield same_revision(parent, RUNS), [unlist]

@@ -20,6 +20,7 @@ from quorate.core.machine.write_batch import STEPS as STEPS
 from quorate.core.telemetry.tracing import Carried
 from quorate.core.values import codec
 from quorate.core.values.value_checks import check_text
+from quorate.hosts.agents.model.envelope import UNDO_WAITS
 from quorate.hosts.agents.model.named_tuples import from_fields
 
 RUNS: Final = "quorate.runs"
@@ -134,10 +135,20 @@ class RunRow(NamedTuple):
     """The lowest version of its agent's class that may execute it."""
     awaits_move: bool = False
     """With `suspended`: whether a live host has the code that it needs, so callers keep waiting."""
+    undo_waits: bool = False
+    """Whether it has failed and left its undo to a person. It stays set while `cancel()` undoes."""
+    suspended_for: str = ""
+    """With `suspended`: "code" if the code cannot replay it. It is empty for an exception of the
+    body, and if 0.5.0 wrote the row."""
 
     @property
     def is_over(self) -> bool:
         return self.status in OVER
+
+    @property
+    def awaits_decision(self) -> bool:
+        """Whether it has failed, and keeps its effects until `retry()` or `cancel()`."""
+        return self.undo_waits and self.status == "failed"
 
     @property
     def may_be_orphaned(self) -> bool:
@@ -167,6 +178,7 @@ class RunRow(NamedTuple):
             suspended="",
             was_suspended=False,
             causes=None,
+            undo_waits=False,
             retries=self.retries + 1,
         )
 
@@ -177,7 +189,8 @@ class RunRow(NamedTuple):
             return data
         if self.error is None:  # the arguments of a run that is done are not needed again
             return codec.dumps(list(self._replace(body=b"") if self.answer else self))
-        more = {key: value for key, value in self.error[3].items() if key in ("type", "text")}
+        needed = "type", "text", UNDO_WAITS
+        more = {key: value for key, value in self.error[3].items() if key in needed}
         return codec.dumps(list(self._replace(error=[*self.error[:3], more], causes=None)))
 
 

@@ -61,6 +61,7 @@ class Run[R](Awaitable[R]):
             timestamps), `error`, `suspended` (the reason), `not_undone`, `steps` (their number),
             `key`, `queued` (whether it waits for a slot of its key), `error_type`, `parent` (the
             ID of the run whose child it is) and `children` (the IDs of up to 100 child runs).
+            `undo_waits` says that a failed run keeps its effects until `retry()` or `cancel()`.
             `warning` names a missing agent, a reused ID, a step replayed with other arguments, a
             cluster lock in the body, and each step that may have had an effect but is not undone.
             An open run has an `age` in seconds, and a current `step` with its `attempts` and
@@ -100,9 +101,9 @@ class Run[R](Awaitable[R]):
         return await self._service.timeline(offset, limit, timeout)
 
     def not_undone(self) -> list[str]:
-        """List the steps whose undo has failed, or never ran because the agent has stopped.
+        """List the steps whose undo has failed, waits, or never ran because the agent has stopped.
 
-        `cancel()` retries them. It needs an agent with the run's agent's name.
+        `cancel()` undoes them. It needs an agent with the run's agent's name.
 
         Returns:
             The names of the steps.
@@ -142,7 +143,10 @@ class Run[R](Awaitable[R]):
         await self._service.send(name, encoded(value, what, VALUE_BYTES_MAX), change)
 
     async def cancel(self, **change: Unpack[WriteKeywords]) -> None:
-        """Cancel the run and undo its steps. If it has already ended, only retry failed undos.
+        """Cancel the run and undo its steps.
+
+        A run that has already ended keeps its status and its error. Its failed undos are retried,
+        and an undo that waits begins as soon as the run has a slot of its key again.
 
         Args:
             **change: `timeout` in seconds, `request_id` and `retry`.

@@ -55,6 +55,7 @@ from quorate.hosts.runs.rows import (
 from quorate.hosts.runs.schedules import with_schedule_key
 from quorate.hosts.runs.step_gate import waiting_for
 from quorate.hosts.runs.timeline import timeline_of
+from quorate.hosts.runs.waiting_undo import steps_without_undo_row, waiting_undos
 from quorate.hosts.runs.watch import (
     RunPieces,
     RunWatch,
@@ -123,13 +124,10 @@ class RunHandleService:
         undos = steps_under(self._group.machine, self.id, UNDO)
         names = [name for name, undo in undos if undo.error is not None]
         run = stored_run(self._group.machine, self.id)
-        if run and run.may_be_orphaned:
-            steps = steps_of(self._group.machine, self.id)
-            names += [
-                name
-                for name, step in steps.items()
-                if step.undo and step.value and UNDO + name not in steps
-            ]
+        if run and run.awaits_decision:
+            names += waiting_undos(self._group.machine, self.id)
+        elif run and run.may_be_orphaned:
+            names += steps_without_undo_row(self._group.machine, self.id)
         return names
 
     async def answer(self) -> Any:
@@ -246,10 +244,12 @@ class RunHandleService:
             if not run.is_over:
                 return [], opening(self.id, run._replace(cancelled=True), 0)
             names = self.not_undone()
-            if run.error is None or not names or is_being_deleted(self._group.machine, self.id):
+            has_undo = bool(names) or run.undo_waits
+            if run.error is None or not has_undo or is_being_deleted(self._group.machine, self.id):
                 return None
             error = without_failed_undos(run.error, names)
             again = run._replace(status="running", error=error, retries=run.retries + 1)
+            again = again._replace(cancelled=run.cancelled or run.undo_waits)
             keys = [step_key(self.id, UNDO + name) for name in names[:WRITES_AT_ONCE]]
             return [], [*(commands.delete(key, STEPS) for key in keys), *opening(self.id, again, 0)]
 

@@ -27,7 +27,7 @@ from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.system.tasks import resolve, shield
 from quorate.core.telemetry import tracing
 from quorate.hosts.agents.model.durable import answer_methods, request_id
-from quorate.hosts.agents.model.envelope import error_parts, shortened_trace, writable
+from quorate.hosts.agents.model.envelope import UNDO_WAITS, error_parts, shortened_trace, writable
 from quorate.hosts.agents.model.log_context import working
 from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, intercept
 from quorate.hosts.agents.model.turn import current_turn
@@ -51,6 +51,7 @@ from quorate.hosts.runs.seen_values import StepReads
 from quorate.hosts.runs.step_gate import StepGate, step_owner
 from quorate.hosts.runs.steps import StepCall, current_run, current_voice
 from quorate.hosts.runs.timeline import STEP_TRACEBACK_CHARS_MAX
+from quorate.hosts.runs.waiting_undo import mark_of
 from quorate.hosts.user_code.call_user_code import (
     Outcome,
     call_in_task,
@@ -587,12 +588,14 @@ def _reset(tokens: tuple[Token[Any], ...]) -> None:
 def _failure_of(job: RunningStep, error: BaseException) -> list[Any]:
     if isinstance(error, asyncio.CancelledError):
         return error_parts(Cancelled(f"step {job.name!r} cancelled itself"))
-    return with_traceback(as_agent_error(error))
+    return with_traceback(as_agent_error(error), undo_waits=mark_of(error))
 
 
-def with_traceback(error: QuorateError) -> list[Any]:
+def with_traceback(error: QuorateError, *, undo_waits: bool | None) -> list[Any]:
     """Encode an error, with its traceback even if it is one of quorate's own."""
     parts = error_parts(error)
+    if undo_waits is not None:
+        parts[3][UNDO_WAITS] = undo_waits
     if "traceback" not in parts[3] and error.__traceback__ is not None:
         parts[3]["traceback"] = writable(shortened_trace(trace_of(error)))
     return parts

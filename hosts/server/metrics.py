@@ -172,6 +172,7 @@ def _host_families(
     samples += [sample for row in methods for sample in _method_samples(row)]
     if stalled:
         samples.append(("quorate_runs_suspended", (), stalled["suspended"]))
+        samples.append(("quorate_runs_undo_waits", (), stalled["undo_waits"]))
         samples.append(("quorate_agents_without_class", (), stalled["without_class"]))
     yield from _families(samples, host.id)
     for name, row in statistics.get("latency", {}).items():

@@ -14,7 +14,7 @@ from quorate.core.group.namespaces import RECEIPTS
 from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt
 from quorate.hosts.agents.state import deduplication
 from quorate.hosts.node.engine import call_owners
-from quorate.hosts.runs import call_matcher, executor
+from quorate.hosts.runs import call_matcher, execution, executor
 from quorate.hosts.runs.replay.body import Body
 from tests.async_tests import run_test
 from tests.hosts.runs.hosts import pause
@@ -524,7 +524,8 @@ async def test_a_body_with_a_checkpoint_and_volatile_arguments_makes_each_call_o
         assert TURNS["executions"] == 2
 
 
-async def test_a_mended_body_reads_afresh_and_gets_no_record_of_its_clean_up():
+async def test_a_mended_body_reads_afresh_and_gets_no_record_of_its_clean_up(monkeypatch):
+    monkeypatch.setattr(execution, "CALL_RULES_VERSION", 99)  # a mistake then suspends the run
     async with cluster_of() as (_, host):
         wallet = host.agents.get(Wallet, "wallet")
 

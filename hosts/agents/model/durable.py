@@ -167,8 +167,9 @@ def durable[F: Callable[..., Any]](
             in the order of their starts.
         fails_on: The exception classes with which the body's own code may fail its run. Any other
             exception of that code suspends the run until the code is fixed. The errors of steps,
-            children, other agents and timeouts always fail the run. By default, only the
-            built-in errors of a mistake suspend it, such as `NameError` and `KeyError`.
+            children, other agents and timeouts always fail the run. By default, every exception
+            fails it. After a built-in error that suggests a bug, such as `NameError` or `KeyError`,
+            the undo waits for `retry()` or `cancel()`, unless its class is listed here.
 
     Returns:
         The same method. Without `method`, a decorator.

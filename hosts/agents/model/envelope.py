@@ -262,6 +262,8 @@ _KNOWN: Final[dict[str, type[QuorateError]]] = {
     if isinstance(kind, type) and issubclass(kind, QuorateError) and kind is not errors.Unsupported
 }
 """The errors that are sent and stored under their own name."""
+UNDO_WAITS: Final = "_undo_waits"
+"""A detail of a stored error, and its attribute: see `hosts/runs/waiting_undo.py`."""
 
 
 def shortened_trace(trace: str, chars_max: int = TRACEBACK_CHARS_MAX) -> str:
@@ -344,15 +346,15 @@ def error_of(parts: list[Any], depth: int = 0) -> QuorateError:
     details = cast("dict[str, Any]", more) if isinstance(more, dict) else {}
     classes = TIMEOUT_REFUSALS if IS_TIMEOUT in details else _KNOWN
     error = _own_error(classes.get(name), text, outcome, details)
-    if name != "AgentError" and "attributes" not in details:
-        return error
-    members: list[QuorateError] = []
-    with suppress(UsageError, TypeError, LookupError):  # malformed: it is not a group then
-        if depth < GROUP_DEPTH_MAX:
-            members = [
-                error_of(codec.loads(member), depth + 1) for member in details.get("members", ())
-            ]
-    return rebuilt(error, details, members)
+    if name == "AgentError" or "attributes" in details:
+        members: list[QuorateError] = []
+        with suppress(UsageError, TypeError, LookupError):  # malformed: it is not a group then
+            encoded = details.get("members", ()) if depth < GROUP_DEPTH_MAX else ()
+            members = [error_of(codec.loads(member), depth + 1) for member in encoded]
+        error = rebuilt(error, details, members)
+    if UNDO_WAITS in details:
+        vars(error)[UNDO_WAITS] = details[UNDO_WAITS]
+    return error
 
 
 def _own_error(

@@ -1,6 +1,6 @@
-"""Finds the work that waits for suitable code: suspended runs, and agents whose class is missing.
+"""Finds the work that waits for a person: suspended runs, waiting undos and missing classes.
 
-The runs come from the index of open runs. Only the agents without a host are read.
+The runs come from indexes. Only the agents without a host are read.
 """
 
 import asyncio
@@ -11,12 +11,14 @@ from typing import Any, Final
 from quorate.core.group.group import Group
 from quorate.hosts.agents.directory.hosts import AgentHosts
 from quorate.hosts.node.health.report import KEPT_PER_PAGE_S, PAGE_AGENTS, WALKED_AGENTS_MAX
-from quorate.hosts.runs.index import Filter, RunIndex, id_of
-from quorate.hosts.runs.rows import RUNS, read_run
+from quorate.hosts.runs.index import SLICE_RUNS, Filter, RunIndex, id_of
+from quorate.hosts.runs.retention import awaiting_decision
+from quorate.hosts.runs.rows import RUNS, read_run, type_of
 
 INDEX_SLICES_MAX: Final = 200
 """A request waits for this much of the index to be built, and then reports what it holds."""
 EXAMPLE_RUNS_MAX: Final = 3
+COUNTED_UNDOS_MAX: Final = 1000
 EXAMPLE_CLASSES_MAX: Final = 10
 
 
@@ -35,10 +37,11 @@ class BlockedWork:
         self._kept_until = float("-inf")
 
     async def find(self) -> dict[str, Any]:
-        """Return what waits for suitable code in the whole cluster.
+        """Return what waits for a person in the whole cluster.
 
         Returns:
             `suspended`: the number of suspended runs. `examples`: [{id, reason}] of some of them.
+            `undo_waits` and `undo_examples`: the same for the failed runs whose undo waits.
             `without_class`: the number of agents whose class no host has. `missing_classes`:
             [{reason, agents, runs}] for the classes with the most such agents.
         """
@@ -50,6 +53,7 @@ class BlockedWork:
                 agents, runs = await self._agents_without_class()
                 self._found = {
                     **suspended,
+                    **await self._waiting_undos(),
                     "without_class": agents.total(),
                     "missing_classes": [
                         {"reason": reason, "agents": count, "runs": runs[reason]}
@@ -71,6 +75,14 @@ class BlockedWork:
                 {"id": one.key, "reason": read_run(one.value).suspended} for one in records
             ],
         }
+
+    async def _waiting_undos(self) -> dict[str, Any]:
+        found: list[dict[str, str]] = []
+        for id_, run in islice(awaiting_decision(self._group.machine), COUNTED_UNDOS_MAX):
+            found.append({"id": id_, "reason": type_of(run.error) if run.error else ""})
+            if len(found) % SLICE_RUNS == 0:
+                await asyncio.sleep(0)
+        return {"undo_waits": len(found), "undo_examples": found[:EXAMPLE_RUNS_MAX]}
 
     async def _agents_without_class(self) -> tuple[Counter[str], Counter[str]]:
         """Return reason -> number of agents, and reason -> number of their runs."""

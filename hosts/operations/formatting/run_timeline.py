@@ -23,6 +23,8 @@ def show(run: Mapping[str, Any]) -> str:
         parts.append(f"delayed: it begins in {max(0.0, begins - run['now']):.1f} s")
     if warning := run.get("warning"):
         parts.append(line(f"warning: {warning}"))
+    if run.get("undo_waits"):
+        parts.append("its undo waits: `quorate run retry` continues, `quorate run cancel` undoes")
     unreceived = [f"{name} ({count})" for name, count in run.get("unreceived", {}).items()]
     for title, names in (
         ("waits at", run.get("waits_at")),

@@ -48,6 +48,7 @@ from quorate.hosts.runs.rows import (
     label,
 )
 from quorate.hosts.runs.steps import StepCall, current_run, current_voice, last_step
+from quorate.hosts.runs.waiting_undo import MISTAKES, mark_of, suggests_bug
 from quorate.hosts.user_code.failures import text_of
 from quorate.hosts.user_code.value_validation import encoded
 
@@ -58,11 +59,6 @@ if TYPE_CHECKING:
 
 REFUSALS_MAX: Final = 1000
 """The number of refused requests after which a body that keeps asking is ended."""
-MISTAKES: Final = (
-    *(NameError, UnboundLocalError, AttributeError, TypeError),
-    *(KeyError, IndexError, ImportError, ModuleNotFoundError),
-)
-"""Without `fails_on`, these suspend a run. A subclass is raised on purpose, and so fails it."""
 
 
 class _ContinueAsNew(BaseException):
@@ -123,6 +119,8 @@ class Body:
         """Those of them for which it has stopped waiting."""
         self.has_claim = False
         """Whether the body has asked for a cluster lock or a leadership."""
+        self.mistakes_fail = False
+        """Whether `MISTAKES` in new work fail the run. Otherwise they suspend it."""
         self._has_lock_warning = LOCK_WARNING in rows
         self._cls = cls
         self._run = run
@@ -239,13 +237,23 @@ class Body:
         return Outcome(error=error, causes=tuple(causes))
 
     def _is_bug(self, error: BaseException) -> bool:
-        """Return whether the body's own code has raised an exception that it does not declare."""
+        """Return whether the body's own code has raised an exception that suspends the run."""
         is_timeout = type(error) is TimeoutError and self.sequencer.last_timeout
         if is_timeout or id(error) in self._raised or isinstance(error, AgentError):
             return False
-        if self._fails_on is None:
-            return type(error) in MISTAKES
-        return isinstance(error, Exception) and not isinstance(error, self._fails_on)
+        if self._fails_on is not None:
+            return isinstance(error, Exception) and not isinstance(error, self._fails_on)
+        # A run that such an exception has suspended goes on waiting for the fix.
+        awaits_fix = bool(self._run.suspended) and not self._run.suspended_for
+        has_new_result = self.history.after_step > max(
+            (row.number for row in self.history.rows.values()), default=0
+        )
+        fails = self.mistakes_fail and (has_new_result or not awaits_fix)
+        return type(error) in MISTAKES and not fails
+
+    def undo_waits(self, error: BaseException) -> bool:
+        """Return whether this exception of the body leaves the run's undo to a person."""
+        return bool(mark_of(error)) or suggests_bug(error, self._fails_on or ())
 
     def _on_claim(self, claim: str) -> None:
         if current_run.get() is not self:  # a step inherits the context, but is never unloaded

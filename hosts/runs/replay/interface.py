@@ -20,7 +20,7 @@ class Outcome(NamedTuple):
     note: str = ""
     """The note of the answer."""
     bug: BaseException | None = None
-    """With `mismatch`: the exception that `fails_on` does not list."""
+    """With `mismatch`: the exception of the body's own code that suspends the run."""
 
 
 class Executor(Protocol):

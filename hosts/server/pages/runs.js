@@ -64,7 +64,7 @@ function runsView(all, place) {
       steady("runs", paged("runs", { pattern: pattern + "*", status: state, ...chosen, order: sort, after }),
         page => [
           table(["Run", "Status", "Call", "Current step", "Steps", "Started", "Age or duration"], page.runs.map(one => Object.assign(
-            [runLink(one.id), [badge(one.status), why(one)], call(one),
+            [runLink(one.id), [badge(one.status), one.undo_waits && remark("undo waits"), why(one)], call(one),
               [one.step, one.attempts > 1 && remark(count(one.attempts, "attempt"))], one.steps, time(one.started),
               ended(one) ? lasting(one.changed - one.started) : span(one.age || 1)], { id: "row " + one.id })),
           isFiltered ? "No run matches these filters." : "None.", "runs"),

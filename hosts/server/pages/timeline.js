@@ -64,11 +64,16 @@ function oneRun(run) {
     }),
     run.warning && note("Warning: " + run.warning + "."),
     run.suspended && note("The run resumes by itself when code that can replay it is deployed."),
+    run.undo_waits && note("Nothing was undone. Fix the cause and retry the run, or undo its steps."),
     !ended(run) && !run.host && note("The agent's host did not report, so a running step is not shown.")),
     run.traceback && h("div", { id: "traceback" }, trace("Traceback", run.traceback, true)),
     timeline(run, retryFrom),
     row(
-      again && run.not_undone?.length > 0 && order("Retry the undo", {
+      run.undo_waits ? order("Undo", {
+        ...cancel, id: "undo",
+        question: `Undo the steps of ${run.id}?`,
+        done: () => `The run ${run.id} was told to undo its steps.`,
+      }) : again && run.not_undone?.length > 0 && order("Retry the undo", {
         ...cancel, id: "undo",
         question: `Retry the undo of ${run.not_undone.join(", ")}?`,
         done: () => `The failed undos of the run ${run.id} were started again.`,

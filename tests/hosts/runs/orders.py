@@ -38,7 +38,7 @@ async def ship(mode):
 
 
 class Orders(quorate.Agent):
-    @quorate.durable
+    @quorate.durable(fails_on=KeyError)
     async def place(self, item, *, failures=0, delay=0.4, mode="", approve=None):
         await quorate.step("reserve", reserve, item, undo=release)
         retry = quorate.Retry(20, delay=delay, delay_max=delay)

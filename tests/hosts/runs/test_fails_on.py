@@ -135,7 +135,7 @@ def test_a_failure_of_the_business_or_a_cancel_undoes_the_run(failure):
         async with one_on_b(Shop, Worker) as (cluster, shop):
             run = await cluster.hosts["a"].runs.start(shop.order())
             await pause(5)
-            if failure is typo:
+            if failure in (typo, failed_ask):  # its `TypeError` makes the undo wait
                 await run.cancel()
             assert await ended(run) == ("cancelled" if failure is typo else "failed")
             assert EVENTS[-1] == "undo charge"

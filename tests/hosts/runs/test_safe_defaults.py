@@ -1,4 +1,4 @@
-"""With no option, a mistake suspends a run, a cancel undoes, and a stale write is refused."""
+"""With no option, a cancel undoes, and a stale write is refused."""
 
 import asyncio
 
@@ -6,7 +6,6 @@ import pytest
 
 import quorate
 from quorate.hosts.runs import executor, seen_values
-from quorate.hosts.runs.replay import body as replay_body
 from quorate.hosts.runs.steps import StepCall
 from tests.async_tests import run_test
 from tests.hosts.runs.hosts import one_on_b, pause
@@ -15,10 +14,6 @@ pytestmark = pytest.mark.slow
 
 EVENTS = []
 HERE = {}
-
-
-class NoSuchItem(KeyError):
-    pass
 
 
 async def charge(seconds=0):
@@ -59,10 +54,6 @@ class Account(quorate.Agent):
     async def go(self):
         return await HERE["body"](self)
 
-    @quorate.durable(fails_on=LookupError)
-    async def look_up(self):
-        return await HERE["body"](self)
-
     @quorate.durable
     async def pack(self):
         await quorate.step("pack", charge, 30)
@@ -79,28 +70,6 @@ async def start(cluster, call, body):
     run = await cluster.hosts["a"].runs.start(call)
     await pause(2)
     return run
-
-
-@pytest.mark.parametrize(
-    ("ending", "method", "status"),
-    [
-        (lambda: fail(KeyError()), "go", "suspended"),
-        (lambda: fail(ModuleNotFoundError()), "go", "suspended"),
-        (lambda: quorate.step("ship", charge, 1, "too many"), "go", "suspended"),
-        (lambda: fail(NoSuchItem()), "go", "failed"),
-        (lambda: fail(ValueError()), "go", "failed"),
-        (lambda: quorate.step("ship", fail, KeyError()), "go", "failed"),
-        (lambda: fail(KeyError()), "look_up", "failed"),
-    ],
-)
-async def test_only_a_mistake_of_the_body_suspends_its_run(ending, method, status):
-    async def body(_):
-        await quorate.step("charge", charge, undo=refund)
-        await ending()
-
-    async with one_on_b(Account) as (cluster, account):
-        run = await start(cluster, getattr(account, method)(), body)
-        assert (run.status, "refunded" in EVENTS) == (status, status == "failed")
 
 
 @pytest.mark.parametrize("case", ["cancel", "sibling", "stop", "child", "too long"])
@@ -147,11 +116,6 @@ async def test_a_step_does_not_overwrite_what_its_run_has_not_seen(other, write,
 @pytest.mark.parametrize(
     ("bug", "test", "arguments"),
     [
-        (
-            (replay_body, "MISTAKES", ()),
-            test_only_a_mistake_of_the_body_suspends_its_run,
-            {"ending": lambda: fail(KeyError()), "method": "go", "status": "suspended"},
-        ),
         (
             (StepCall, "finishes_for_undo", False),
             test_a_step_with_an_undo_finishes_and_is_undone,
