@@ -7,6 +7,7 @@ compares fingerprints.
 """
 
 import asyncio
+import sys
 from collections.abc import Awaitable, Callable, Generator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
@@ -38,11 +39,13 @@ def digest(*parts: object) -> bytes:
 class Attempt:
     """One attempt of work that may run again. `work` is the same in all of its attempts."""
 
-    __slots__ = ("_work", "caller")
+    __slots__ = ("_work", "caller", "thread_handles_error")
 
     def __init__(self, *work: object, caller: bytes | None = None) -> None:
         self._work = work
         self.caller = caller
+        self.thread_handles_error = False
+        """Whether a thread made its last blocking call while it handled an error."""
 
     def identify(self) -> bytes:
         """Return the digest of the work, followed by one that no other attempt has."""
@@ -79,6 +82,13 @@ def read_listing[R](
     """Read several keys or events. A run's body may loop over them, so it records the result."""
     attempt = current_attempt.get()
     return read() if attempt is None else attempt.intercept_listing(handle, arguments, read)
+
+
+def note_error_handling() -> None:
+    """Tell the attempt whether this thread handles an error, which the event loop cannot see."""
+    attempt = current_attempt.get()
+    if attempt is not None and asyncio._get_running_loop() is None:  # pyright: ignore[reportPrivateUsage]
+        attempt.thread_handles_error = sys.exception() is not None
 
 
 def caller() -> bytes:

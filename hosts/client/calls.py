@@ -232,8 +232,9 @@ class RemoteCalls:
         self._queues.send_ahead("", call[0], rank_in(call[4]))
         self._follow(self._send("agents.tell", call, TELL_KEPT_S, lasts=True)[0].answer)
 
-    async def store_tell(self, *call: *Call) -> None:
-        await self._send("agents.tell", call, self._link.timeout_s, lasts=True)[0].answer
+    async def store_tell(self, *call: *Call) -> bool | None:
+        """Return whether the tell is new, or None from a host of 0.5.0."""
+        return await self._send("agents.tell", call, self._link.timeout_s, lasts=True)[0].answer
 
     def _release(self, size_bytes: int) -> None:
         self._tell_bytes -= size_bytes

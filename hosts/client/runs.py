@@ -42,6 +42,10 @@ class RemoteRunHandleService:
         self._asking: asyncio.Task[None] | None = None
 
     @property
+    def transport(self) -> RemoteTransport:
+        return self._transport
+
+    @property
     def status(self) -> str:
         return self.describe()["status"]
 

@@ -49,6 +49,10 @@ LeaseId = Annotated[str, Meta(pattern="^[0-9]{1,19}$")]
 _TAGGED = 'Any JSON value. Other types are tagged, as in {"$bytes": base64} or {"$date": ...}'
 Value = Annotated[Any, Meta(description=_TAGGED)]
 Consistency = Annotated[Literal["strong", "session", "eventual"], Meta(title="Consistency")]
+ChosenDelivery = Annotated[
+    Literal["exactly_once", "at_least_once"] | None,
+    "For work that has stopped at a call which may be a repeat: the delivery of its plain calls",
+]
 Object = dict[str, Any]
 Limit = Annotated[Positive, "Maximum number of results", CAPPED]
 After = Annotated[str, "The `after` value of the previous page"]

@@ -19,6 +19,7 @@ from quorate.hosts.operations.fields import (
     LIST_ITEMS_MAX,
     NULLABLE,
     After,
+    ChosenDelivery,
     Count,
     Empty,
     Id,
@@ -35,6 +36,7 @@ from quorate.hosts.operations.formatting import agent_tables, tables
 from quorate.hosts.operations.idempotency import unless_finished
 from quorate.hosts.operations.operation import Argument, ClientCall, Command, Operation
 from quorate.hosts.operations.pagination import Page, cursor, first_of
+lazy from quorate.hosts.agents.model.doubt_records import choose_delivery
 lazy from quorate.hosts.queues.job import existed_before_put, revision_of, unloaded_value
 lazy from quorate.hosts.queues.queue import (
     declare_for_http,
@@ -79,6 +81,10 @@ class JobAtRevision(OneJob):
     revision: Annotated[
         Positive | None, "Return 409 if the job has changed since this revision"
     ] = None
+
+
+class RetryJob(JobAtRevision):
+    delivery: ChosenDelivery = None
 
 
 class QueueAtRevision(OneQueue):
@@ -523,11 +529,14 @@ async def get(call: Call, request: OneJob) -> StoredJob:
     client="jobs.retry",
     command=Command("queue retry", show="{id} is requeued"),
 )
-async def retry(call: Call, request: JobAtRevision) -> Id:
+async def retry(call: Call, request: RetryJob) -> Id:
     """Requeue a failed job.
 
     This resets its attempt count. Returns 409 if the job's status is not `failed`.
     """
+    await choose_delivery(
+        call.group, ("job", request.name, request.id), request.delivery, call.timeout
+    )
     if request.revision:
         await _if_unchanged(
             call, request, "retry", partial(call.host.runtime.queues.retry, request_id="")

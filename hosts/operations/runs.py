@@ -17,6 +17,7 @@ from quorate.hosts.operations.fields import (
     LIST_ITEMS_MAX,
     NULLABLE,
     After,
+    ChosenDelivery,
     Empty,
     Header,
     Id,
@@ -503,6 +504,7 @@ async def cancel(call: Call, request: RunWithEtag) -> CancelledRun:
 
 class RetryRun(RunWithEtag):
     step: Annotated[str, "The step from which to retry"] = ""
+    delivery: ChosenDelivery = None
 
 
 @Operation(
@@ -510,7 +512,9 @@ class RetryRun(RunWithEtag):
     f"POST {RUN}/retry",
     python="Run.retry",
     client="run.retry",
-    command=Command("run retry", "id step? --etag --request-id", show="{id} is being retried"),
+    command=Command(
+        "run retry", "id step? --delivery --etag --request-id", show="{id} is being retried"
+    ),
 )
 async def retry(call: Call, request: RetryRun) -> Id:
     """Retry a run.
@@ -518,7 +522,8 @@ async def retry(call: Call, request: RetryRun) -> Id:
     A failed, cancelled or suspended run repeats the step that failed and those that were undone.
     Returns 409 if the run is running or done.
     """
-    await require_etag(await find(call, request), request.etag).retry(request.step, **call.change)
+    run = require_etag(await find(call, request), request.etag)
+    await run.retry(request.step, delivery=request.delivery, **call.change)
     return Id(request.id)
 
 

@@ -20,6 +20,7 @@ from quorate.hosts.operations.fields import (
     NULLABLE,
     QUERY,
     After,
+    ChosenDelivery,
     Consistency,
     Count,
     Header,
@@ -529,8 +530,9 @@ async def dead_letters(call: Call, request: ListFailedMessages) -> Object:
     return first_of("dead_letters", found, request.limit, key="id", more=more)
 
 
-class OneFailedMessage(OneTopic):
+class RetryMessage(OneTopic):
     id: Annotated[str, "The ID of the dead letter"]
+    delivery: ChosenDelivery = None
 
 
 class Retried(Struct):
@@ -544,16 +546,17 @@ class Retried(Struct):
     client="topic.retry",
     command=Command(
         "topic retry",
-        "name id",
+        "name id --delivery",
         show=lambda body, _: "retried" if body["retried"] else "there is no such dead letter",
     ),
 )
-async def retry(call: Call, request: OneFailedMessage) -> Retried:
+async def retry(call: Call, request: RetryMessage) -> Retried:
     """Redeliver a dead letter to its consumer group.
 
     `retried` is false if it does not exist.
     """
-    return Retried(await call.host.topic(request.name).retry(request.id, timeout=call.timeout))
+    topic = call.host.topic(request.name)
+    return Retried(await topic.retry(request.id, delivery=request.delivery, timeout=call.timeout))
 
 
 class OneListener(OneTopic):

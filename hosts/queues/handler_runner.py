@@ -29,15 +29,17 @@ from quorate.core.values import typed
 from quorate.core.values.typed.details import plain_value
 from quorate.core.values.typed.type_hints import call_signature, function_hints
 from quorate.hosts.agents.model.departure import CLEAN_UP_S
+from quorate.hosts.agents.model.doubt_records import DOUBTS
 from quorate.hosts.agents.model.durable import request_id
-from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, intercept
+from quorate.hosts.agents.model.repeated_attempts import intercept
+from quorate.hosts.agents.model.retried_attempt import RetriedAttempt
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.job import Job, QueueRef
 from quorate.hosts.queues.request_retries import with_retries
-from quorate.hosts.queues.worker_messages import View
+from quorate.hosts.queues.worker_messages import View, work_of
 from quorate.hosts.user_code.call_user_code import abandoned_threads, call_function
-from quorate.hosts.user_code.failures import text_of
+from quorate.hosts.user_code.failures import failure_text
 from quorate.hosts.user_code.remote_errors import class_name
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 
@@ -353,9 +355,10 @@ class Worker:
         fn = attempt.stage.fn
         timeout_s = self._limits.timeout_s
         request_id.set(f"{job.id}/{job.stage}" if job.stage else job.id)
-        put_us = job._view.get("put_us")  # pyright: ignore[reportPrivateUsage]
-        work = IdempotentAttempt(f"job\0{self._ref.name}\0{job.id}\0{put_us}", job.stage)
-        work.is_over = put_us is None
+        view = job._view  # pyright: ignore[reportPrivateUsage]
+        work_id = work_of(self._ref.name, view)
+        work = RetriedAttempt(work_id, self._ref.transport, view.get(DOUBTS, b""))
+        work.is_over = "put_us" not in view
         current_attempt.set(work)
         acting_instance.set(None)  # a job is fenced by its token, whoever started its worker
         begin_background(self._ref.transport.rng, timeout_s, intercept)
@@ -366,10 +369,12 @@ class Worker:
                     result = await call_function(fn, value)
                 else:
                     result = await _call_within(timeout_s, fn, value)
-            if work.storing:
-                await work.wait_stored()
+            await work.finish()
             work.is_over = True
             return result
+        except Exception as error:
+            await work.record_failure(error)
+            raise
         finally:
             attempt.end()
 
@@ -466,7 +471,7 @@ def _result(job: Job[Any], stage: Stage, result: Any) -> Verdict:
 
 
 def _text(error: BaseException) -> str:
-    return checks.reason(f"{type(error).__name__}: {text_of(error)}")
+    return checks.reason(failure_text(error))
 
 
 def _is_async(fn: Callable[..., Any]) -> bool:

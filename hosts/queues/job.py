@@ -13,6 +13,7 @@ from quorate.core.system.fence import write_in_flight
 from quorate.core.values import codec, typed
 from quorate.core.values.typed.details import plain_value
 from quorate.core.values.value_checks import zero_if_passed
+from quorate.hosts.agents.model.doubt_records import RetryDelivery, choose_delivery
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, describe_large, encoded
@@ -227,19 +228,26 @@ class Job[T](PublicApi, Awaitable[Any]):
         """
         await self._settle("release", checks.seconds("delay", zero_if_passed(delay), 0), change)
 
-    async def retry(self, **change: Unpack[WriteKeywords]) -> None:
+    async def retry(
+        self, *, delivery: RetryDelivery | None = None, **change: Unpack[WriteKeywords]
+    ) -> None:
         """Requeue a failed job and reset its attempt count.
 
         Args:
+            delivery: For a job that has stopped at a call which may be a repeat: what its calls
+                do if they name no `delivery`. With "exactly_once", they get the results of earlier
+                attempts. With "at_least_once", they are all sent again.
             **change: `timeout` in seconds, `request_id` and `retry`, as for any write.
 
         Raises:
             NotFound: The job does not exist or has expired.
-            Refused: The job's status is not "failed".
+            Refused: The job's status is not "failed", or `delivery` has nothing to decide.
             Unavailable: The cluster did not answer in time. `outcome` says whether the change may
                 have happened.
         """
         ref = self._ref
+        name = "job", ref.name, self.id
+        await choose_delivery(ref.transport, name, delivery, change.get("timeout"))
         once = self._ref.transport.once
         named = change["request_id"] = once.name(change.get("request_id"), change.get("retry"))
         with write_in_flight():

@@ -36,6 +36,7 @@ from quorate.core.machine.jobs.queue import Waiter
 from quorate.core.machine.large_values import is_reference
 from quorate.core.system.clock import countdown
 from quorate.core.telemetry.error_logging import RepeatFilter
+from quorate.hosts.agents.model.doubt_records import DOUBTS
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.queues.waits import Waits
@@ -46,6 +47,7 @@ from quorate.hosts.queues.worker_messages import (
     View,
     encode_options,
     size_of,
+    work_of,
 )
 from quorate.hosts.queues.workers import Workers
 from quorate.hosts.queues.writes import Writes, read_job, size_of_job
@@ -379,6 +381,8 @@ class Jobs:
             view["key"] = row.key
         if row.status == "running":
             view["put_us"] = row.at_us
+            if doubts := work_of(queue, view).doubts_in(self._group.machine):
+                view[DOUBTS] = doubts
         if row.deaths:
             is_suspect = row.is_suspect(self._group.machine.jobs.rules(queue).of_stage(row.stage))
             view.update(deaths=row.deaths, is_suspect=is_suspect, revision=row.revision)

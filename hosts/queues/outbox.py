@@ -25,7 +25,11 @@ from quorate.core.values import codec
 from quorate.hosts.agents.activation.activation import activation_of, strong_turn
 from quorate.hosts.agents.messaging.options import DELIVERIES
 from quorate.hosts.agents.model.leader_task import LeaderTask
-from quorate.hosts.agents.model.repeated_attempts import idempotent_attempt
+from quorate.hosts.agents.model.repeated_attempts import (
+    Recipient,
+    idempotent_attempt,
+    note_named_message,
+)
 from quorate.hosts.agents.model.turn import PendingCommit, Turn, current_turn
 from quorate.hosts.agents.state.buffer import OutboxEntry, TurnBuffer
 from quorate.hosts.queues import checks
@@ -85,6 +89,16 @@ async def put_once(
     scope = current_scope()
     asked_id = change.get("request_id")
     work = idempotent_attempt({"delivery": delivery})
+    is_plain = not (delivery or asked_id)
+    recipient = Recipient(f"put into {ref.name}", f"queue {ref.name!r}", "put", is_plain)
+
+    def plain_content() -> str:
+        return content_of("", [options.key], *map(codec.canonical, values.values()))
+
+    if delivery:
+        note_named_message(recipient)
+        if work is not None and work.was_in_doubt(recipient, plain_content):
+            scope = None
     stored: list[Job[Any]] = []
     if delivery == "exactly_once" and scope is not None and scope.records("put"):
         content = content_of(f"queue {ref.name!r}", [options.key, asked_id], *values.values())
@@ -103,10 +117,7 @@ async def put_once(
             stored.extend([made] if "" in values else made)
             return asked_id or derived_id
 
-        content = content_of("", [options.key], *map(codec.canonical, values.values()))
-        id_ = await work.once_under(
-            asked_id, ref.transport, f"put into {ref.name}", content, effect
-        )
+        id_ = await work.once_under(asked_id, ref.transport, recipient, plain_content(), effect)
         retry_id = "" if stored else work.retry_id()
     else:
         return []
@@ -131,7 +142,7 @@ class RecordedJob[T](Job[T]):
         scope = current_scope()
         work = idempotent_attempt()
         if self._is_implicit and work is not None:
-            what = f"result from {self._ref.name}"
+            what = Recipient(f"result from {self._ref.name}")
             return work.once(self._ref.transport, what, self.id, self._result).__await__()
         if isinstance(scope, BodyScope):
             return scope.job_result(self.id, self._result).__await__()

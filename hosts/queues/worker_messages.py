@@ -7,6 +7,7 @@ from quorate.core.errors import UsageError
 from quorate.core.machine.jobs.job_commands import BYTES_MAX, JOBS_MAX, Options, Take, check_carried
 from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.values import codec
+from quorate.hosts.agents.model.doubt_records import WorkId
 from quorate.hosts.queues import checks
 
 CALL_S: Final = 5.0
@@ -17,7 +18,7 @@ View = dict[str, Any]
 or the reference to a large one.
 It also has the key, if any, and `on` and `tries` of its `QueueRules`. A job whose worker has died
 before also has deaths, is_suspect and revision. `put_us` tells a running job from others with its
-ID, in a group that keeps receipts."""
+ID, and `doubts` is its record of doubtful calls, if it has one."""
 Report = tuple[str, int, Verb, Any]
 """The job's ID, its token, the verb, and what comes with the verb."""
 Turn = int | list[View]
@@ -98,3 +99,9 @@ def chunks(jobs: Sequence[tuple[str, bytes]], options: PutOptions) -> list[list[
             size_bytes = len(job[1]) + extra_bytes
         found[-1].append(job)
     return found
+
+
+def work_of(queue: str, view: View) -> WorkId:
+    """Identify the stage of a running job."""
+    owner = f"job\0{queue}\0{view['id']}\0{view.get('put_us')}"
+    return WorkId(("job", queue, view["id"]), owner, view["stage"])

@@ -14,6 +14,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from itertools import batched, starmap
 from typing import TYPE_CHECKING, Any, Final
 
@@ -27,6 +28,7 @@ from quorate.hosts.agents.model.repeated_attempts import (
     Effect,
     IdempotentAttempt,
     Options,
+    Recipient,
     arguments_digest,
     handle_of,
     release_soon,
@@ -74,21 +76,21 @@ class BodyCalls(IdempotentAttempt):
         """See `CallMatcher.name`."""
         return self.scope.matcher.name(_label(recipient), content_of(recipient, [content]))
 
-    def tell(self, recipient: str, content: str, store: Effect) -> None:
-        name, link = self.name(recipient, content)
+    def tell(self, recipient: Recipient, content: str, store: Effect) -> None:
+        name, link = self.name(recipient.label, content)
         children = self.scope.children
         if children is None or children.link(name) or not self.scope.begin_send(name):
             return
-        self._store(self.scope.request_id(name), store)
+        self._start_storing(partial(store, self.scope.request_id(name)))
         self.scope.link_soon(name, link, self.storing[-1])
 
     async def once(
-        self, transport: GroupTransport, recipient: str, content: str, effect: Effect
+        self, transport: GroupTransport, recipient: Recipient, content: str, effect: Effect
     ) -> Any:
-        name, link = self.name(recipient, content)
+        name, link = self.name(recipient.label, content)
         id_ = self.scope.request_id(name)
         if link is None:
-            return await self._with_receipt(transport, id_, effect)
+            return (await self._with_receipt(transport, id_, effect))[0]
 
         async def call(_: StepScope) -> object:
             self.scope.link_soon(name, link)
@@ -119,7 +121,7 @@ class BodyCalls(IdempotentAttempt):
             await self._keep_reads(where, "" if verb == "delete_prefix" else key)
             return await write(id_)
 
-        return self.once(self._group, f"{verb} {where} {key}".rstrip(), content, effect)
+        return self.once(self._group, Recipient(f"{verb} {where} {key}".rstrip()), content, effect)
 
     async def intercept_listing[R](
         self, handle: object, arguments: object, read: Callable[[], Awaitable[R]]

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core.calls.background_calls import until_answered
 from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.errors import RunStarted
+from quorate.core.group.fingerprints import note_error_handling
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, To
 from quorate.hosts.agents.messaging.options import RESEND_REFUSALS
@@ -33,8 +34,11 @@ from quorate.hosts.agents.model.message import IMPLICIT, MIN_VERSION, OWNER, REC
 from quorate.hosts.agents.model.names import check_durable, home_of
 from quorate.hosts.agents.model.repeated_attempts import (
     IdempotentAttempt,
+    Recipient,
     arguments_digest,
+    ask_of,
     idempotent_attempt,
+    is_plain,
 )
 from quorate.hosts.agents.model.signatures import PASS_THROUGH
 from quorate.hosts.agents.model.turn import current_turn
@@ -131,11 +135,18 @@ def _with_stable_id(agent: str, method: str, args: Args, kwargs: Named, options:
 # --- asks and tells -------------------------------------------------------------------------------
 
 
+def _was_in_doubt(recipient: Recipient, args: Args, kwargs: Named) -> bool:
+    work = idempotent_attempt()
+    content = partial(arguments_digest, args, kwargs, recipient.method)
+    return work is not None and work.was_in_doubt(recipient, content)
+
+
 def ask_options(agent: str, method: str, args: Args, kwargs: Named, options: Named) -> Named:
     """Return the options of an ask. In a run, an `exactly_once` one waits until it is answered."""
     if options.get("delivery") != "exactly_once" or current_scope() is None:
         return options
-    options = _with_stable_id(agent, method, args, kwargs, options)
+    if not _was_in_doubt(ask_of(agent, method, options), args, kwargs):
+        options = _with_stable_id(agent, method, args, kwargs, options)
     return options if "timeout" in options else {**options, GUARANTEED: 1}
 
 
@@ -189,7 +200,11 @@ def tell_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> bool:
         False if the caller must send it as usual. A step that is a turn commits its own tells.
     """
     is_in_body = current_run.get() is not None
+    note_error_handling()
+    if to.options and to.options.get("delivery") and (attempt := idempotent_attempt()):
+        to.calls.own_loop.call(partial(attempt.on_named_message, _recipient_of_tell(to)))
     is_once = _is_exactly_once(to.options) or (durable and is_in_body)
+    is_once = is_once and not _was_in_doubt(_recipient_of_tell(to), args, kwargs)
     if not (is_once and is_in_run()) or current_turn.get() is not None:
         work = idempotent_attempt(to.options)
         if work is None or work.leaves_to_turn() or home_of(to.agent) is not None:
@@ -212,12 +227,17 @@ def _store_tell(work: IdempotentAttempt, to: To, args: Args, kwargs: Named) -> N
     options: Named = {**(to.options or {}), KNOWN: known._replace(signature=None)}
     name = to.calls.common_name(to.agent, to.method, to.options)
 
-    def store(receipt: str) -> Awaitable[None]:
+    def store(receipt: str) -> Awaitable[bool | None]:
         sent = {**options, OWNER: work.owner, RECEIPT: receipt}
         return to.calls.store_tell(to.agent, name, *decode_call(body), sent)
 
     content = options.get("request_id") or arguments_digest(args, kwargs, to.method)
-    work.tell(f"tell {to.method} to {to.agent}", content, store)
+    work.tell(_recipient_of_tell(to), content, store)
+
+
+def _recipient_of_tell(to: To) -> Recipient:
+    label = f"tell {to.method} to {to.agent}"
+    return Recipient(label, f"agent {to.agent!r}", to.method, is_plain(to.options))
 
 
 def _tell_once(to: To, args: Args, kwargs: Named) -> bool:

@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable, Generator
 from typing import Any, Unpack
 
 from quorate.core.group.idempotency import WriteKeywords
+from quorate.hosts.agents.model.doubt_records import RetryDelivery, choose_delivery
 from quorate.hosts.runs.result_metadata import read_result
 from quorate.hosts.runs.retention import next_erasures
 from quorate.hosts.runs.rows import check_channel, check_name
@@ -157,7 +158,13 @@ class Run[R](Awaitable[R]):
         """
         await self._service.cancel(change)
 
-    async def retry(self, step: str = "", **change: Unpack[WriteKeywords]) -> None:
+    async def retry(
+        self,
+        step: str = "",
+        *,
+        delivery: RetryDelivery | None = None,
+        **change: Unpack[WriteKeywords],
+    ) -> None:
         """Resume a run that has failed, was cancelled or is suspended.
 
         The run repeats the step, child or awaited job that failed, and the steps that were undone.
@@ -165,6 +172,7 @@ class Run[R](Awaitable[R]):
 
         Args:
             step: Also repeat this step and all that finished after it.
+            delivery: For a step that has stopped at a call which may be a repeat. See `Job.retry`.
             **change: `timeout` in seconds, `request_id` and `retry`.
 
         Raises:
@@ -174,6 +182,8 @@ class Run[R](Awaitable[R]):
                 Or its schedule has switched to `overlap=False`, and an earlier run is still open.
             Unavailable: The cluster did not answer in time.
         """
+        transport = self._service.transport
+        await choose_delivery(transport, ("run", self.id), delivery, change.get("timeout"))
         await self._service.retry(step, change)
 
     async def delete(self, *, timeout: float | None = None) -> bool:

@@ -91,6 +91,10 @@ class RunHandleService:
         self.reported: tuple[description.Position | None, float] = None, 0.0
         """The position that the run's host has reported, and until when it is valid."""
 
+    @property
+    def transport(self) -> Group:
+        return self._group
+
     def _find(self) -> tuple[KvRecord, RunRow]:
         return find_run(self._group, self.id)
 

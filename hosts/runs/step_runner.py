@@ -26,10 +26,12 @@ from quorate.core.group.fingerprints import attempting, current_attempt
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.system.tasks import resolve, shield
 from quorate.core.telemetry import tracing
+from quorate.hosts.agents.model.doubt_records import WorkId
 from quorate.hosts.agents.model.durable import answer_methods, request_id
 from quorate.hosts.agents.model.envelope import UNDO_WAITS, error_parts, shortened_trace, writable
 from quorate.hosts.agents.model.log_context import working
 from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, intercept
+from quorate.hosts.agents.model.retried_attempt import RetriedAttempt
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.state.reads import current_reads, out_of_reach
 from quorate.hosts.runs.call_scopes import StepScope, current_step
@@ -384,7 +386,9 @@ class StepRunner:
         id_ = self._journal.request_id(name)
         voice = StepOutput(self.pieces, name)
         reads = StepReads(self._activation, {})
-        attempt = IdempotentAttempt(self._journal.owner, id_)
+        work_id = WorkId(("run", self._journal.id), self._journal.owner, id_)
+        doubts = b"" if job.call.is_internal else work_id.doubts_in(self._group.machine)
+        attempt = RetriedAttempt(work_id, self._group, doubts)
         attempt.is_over = job.call.is_internal
         tokens = (
             *(current_run.set(None), current_voice.set(voice.emit), request_id.set(id_)),
@@ -410,8 +414,7 @@ class StepRunner:
             finally:
                 job.stop = None
                 end_background(token)
-            if attempt.storing:
-                await attempt.wait_stored()
+            await attempt.finish()
             if job.scope is not None and stop is not None:
                 await self.children.wait_sent()  # nothing repeats them once the result is recorded
             if saving := self.children.pending.get(PROGRESS + name):
@@ -428,6 +431,9 @@ class StepRunner:
                 self._journal.admit_large(name, len(data))
             attempt.is_over = True
             return data
+        except Exception as error:
+            await attempt.record_failure(error)
+            raise
         finally:
             voice.over = True
             job.may_finish = False

@@ -26,6 +26,7 @@ from quorate.core.calls.background_calls import (
     wait_for_earlier_turns,
 )
 from quorate.core.errors import OutcomeUnknown, QuorateError, Stopped, UsageError
+from quorate.core.group.fingerprints import note_error_handling
 from quorate.core.system.fence import Grant, add_grant, current_fence, remove_grant
 from quorate.core.system.tasks import shield, start_task
 from quorate.hosts.sync.threads import start_loop
@@ -98,6 +99,7 @@ class Bridge:
     def run[T](self, begin: Callable[[], Awaitable[T]], *, in_blocks: bool = True) -> T:
         """Return the result of `begin()`, run on the loop with the caller's context variables."""
         self.check_thread()
+        note_error_handling()
         blocks = [one for one in _blocks.get() if in_blocks and one.bridge is self and one.open]
         # A caller that blocks its own loop would keep the commit of earlier turns from ending.
         call = _Call(blocks, begin, copy_context(), may_wait=_get_running_loop() is None)

@@ -11,7 +11,7 @@ from quorate.core.calls.retry import Retry, backoff_s
 from quorate.core.calls.retry_policy import after_failure
 from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.topics.rows import Row
-from quorate.hosts.user_code.failures import text_of
+from quorate.hosts.user_code.failures import failure_text
 
 RETRY: Final = Retry(8)
 WHY_CHARS_MAX: Final = 500
@@ -51,7 +51,7 @@ class FailedAttempt(NamedTuple):
     @property
     def why(self) -> str:
         cause = self.cause
-        text = cause if isinstance(cause, str) else f"{type(cause).__name__}: {text_of(cause)}"
+        text = cause if isinstance(cause, str) else failure_text(cause)
         return text[:WHY_CHARS_MAX].encode(errors="backslashreplace").decode()
 
 

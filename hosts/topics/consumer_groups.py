@@ -23,6 +23,7 @@ from quorate.core.telemetry.error_logging import Cause
 from quorate.core.values import codec
 from quorate.hosts.agents.model.crashes import has_survived
 from quorate.hosts.agents.model.departure import Phase
+from quorate.hosts.agents.model.doubt_records import DOUBTS
 from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.attempts import HOST_LOST, Claim, FailedAttempt
 from quorate.hosts.topics.background import ROUND_BYTES, BackgroundWork
@@ -397,6 +398,9 @@ class GroupConsumer(Consumers):
         group_row = self._machine.kv_get(self._key, rows.NAMESPACE)
         if row and group_row:
             row = row._replace(group_revision=group_row.create_revision)
+            work = rows.work_of(self.claim_of(claim.position), row)
+            if doubts := work.doubts_in(self._machine):
+                row = row._replace(carried={**(row.carried or {}), DOUBTS: doubts})
         plan.taken.append((claim.position, row))
         plan.taken_bytes += len(row.value) if row else 0
         return self._put(claim._replace(lease=self._lease, attempts=count, due_ms=0))

@@ -15,7 +15,10 @@ from quorate.core.group.signals import Signal
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.system.tasks import start_task
 from quorate.core.telemetry import tracing
-from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, intercept
+from quorate.hosts.agents.model.doubt_records import DOUBTS
+from quorate.hosts.agents.model.repeated_attempts import intercept
+from quorate.hosts.agents.model.retried_attempt import DoubtfulRepeat, RetriedAttempt
+from quorate.hosts.topics import rows
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.consumers import Consumers
 from quorate.hosts.topics.rows import Row
@@ -29,15 +32,13 @@ ONE_READER = "only one task can read a watch with a group: create a watch for ea
 Handle = Callable[[Row], Awaitable[object]]
 
 
-async def _call(handle: Handle, row: Row, claim: str) -> BaseException | None:
+async def _call(handle: Handle, row: Row, work: RetriedAttempt) -> BaseException | None:
     """Run a handler. Return an error that is not an `Exception`, such as `GeneratorExit`."""
     acting_instance.set(None)  # a message is fenced by its claim, whoever started the worker
     try:
-        with IdempotentAttempt(f"message\0{claim}", (row.id, row.group_revision)) as work:
-            work.is_over = not row.group_revision
+        with work:
             await handle(row)
-            if work.storing:
-                await work.wait_stored()
+            await work.finish()
     except Exception, asyncio.CancelledError, KeyboardInterrupt, SystemExit:
         raise
     except BaseException as error:
@@ -156,12 +157,16 @@ class Member:
         task = asyncio.current_task()
         limit = asyncio.timeout(self.timeout_s)
         self._is_interrupted = False
+        work_id = rows.work_of(self._share.claim_of(self._position), row)
+        doubts = row.carried.pop(DOUBTS, b"") if row.carried else b""
+        work = RetriedAttempt(work_id, self._transport, doubts)
+        work.is_over = not row.group_revision
         try:
             with tracing.resumed(row.carried, f"topic {row.topic}"):
                 async with limit:
                     # In its own task: a failed task group leaves its task marked as cancelling.
                     token = begin_background(self._transport.rng, self.timeout_s, intercept)
-                    call = _call(handle, row, self._share.claim_of(self._position))
+                    call = _call(handle, row, work)
                     self._handler = start_task(asyncio.get_running_loop(), call)
                     end_background(token)
                     failure = await self._handler
@@ -177,7 +182,14 @@ class Member:
         finally:
             self._handler = None
             self._share.notification.notify()
-        if failure is not None:
+        if failure is None:
+            return
+        try:
+            if not self._is_interrupted:
+                await work.record_failure(failure)
+        except DoubtfulRepeat as stop:
+            failure = stop
+        finally:
             self.release(None if self._is_interrupted else failure)
 
     def interrupt(self) -> None:

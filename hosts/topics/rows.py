@@ -19,6 +19,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.write_batch import TOPICS
 from quorate.core.telemetry.tracing import Carried
 from quorate.core.values import codec, typed
+from quorate.hosts.agents.model.doubt_records import WorkId
 from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.agents.model.topic_messages import Message, check_word
 
@@ -268,3 +269,8 @@ def topics_of(machine: Machine, after: str = "") -> Iterator[str]:
         if not page:
             return
         yield (after := page[0].key.split("*")[1])
+
+
+def work_of(claim: str, row: Row) -> WorkId:
+    """Identify the handling of a message by a consumer group. See `Consumers.claim_of`."""
+    return WorkId(("message", claim), f"message\0{claim}", (row.id, row.group_revision))

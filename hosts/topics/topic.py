@@ -18,6 +18,7 @@ from quorate.core.errors import LimitExceeded, Unreadable, UsageError, WrongType
 from quorate.core.group.transport import GroupTransport
 from quorate.core.system.fence import write_in_flight
 from quorate.core.values import typed
+from quorate.hosts.agents.model.doubt_records import RetryDelivery, choose_delivery
 from quorate.hosts.agents.model.topic_messages import Message, check_word, value_type_of
 from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.dead_letters import FailedMessage
@@ -195,11 +196,15 @@ class Topic[T]:
     async def _dead_page(self, group: str, after: str, timeout: float | None) -> LetterPage:
         return await self._service.dead_letters(self._ref, timeout, group, after)
 
-    async def retry(self, id: str, *, timeout: float | None = None) -> bool:
+    async def retry(
+        self, id: str, *, delivery: RetryDelivery | None = None, timeout: float | None = None
+    ) -> bool:
         """Give a dead letter back to its consumer group and reset its attempt count.
 
         Args:
             id: The `id` of one of `dead_letters()`.
+            delivery: For a handler that has stopped at a call which may be a repeat. See
+                `Job.retry`.
             timeout: Seconds to wait for the cluster.
 
         Returns:
@@ -207,9 +212,12 @@ class Topic[T]:
 
         Raises:
             UsageError: `id` is malformed.
+            Refused: `delivery` has nothing to decide.
             Unavailable: No majority answered in time.
         """
-        return await self._service.retry(self._ref, timeout, dead_letters.check_id(id))
+        claim = rows.key_of(self.name, *dead_letters.check_id(id).split("-"))
+        await choose_delivery(self._group, ("message", claim), delivery, timeout)
+        return await self._service.retry(self._ref, timeout, id)
 
     async def forget(self, listener: str, *, timeout: float | None = None) -> bool:
         """Delete a consumer group with its dead letters, or the handlers of a removed agent class.

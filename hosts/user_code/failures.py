@@ -17,6 +17,8 @@ from quorate.hosts.user_code.remote_errors import (
 
 TRACEBACK_FRAMES_MAX = 50
 
+_STORED_RESULTS = "these calls got the results of an earlier attempt: "
+
 
 def text_of(error: BaseException) -> str:
     """Return an exception's message, or a placeholder if its `__str__` fails."""
@@ -24,6 +26,22 @@ def text_of(error: BaseException) -> str:
         return str(error)
     except BaseException:  # user code may raise anything
         return f"its message could not be formatted ({len(error.args)} arguments)"
+
+
+def note_stored_results(error: BaseException, calls: str) -> None:
+    """Add a note that lists the calls which got the results of an earlier attempt."""
+    others = [note for note in _notes(error) if not note.startswith(_STORED_RESULTS)]
+    vars(error)["__notes__"] = [*others, _STORED_RESULTS + calls]  # its class may be frozen
+
+
+def failure_text(error: BaseException) -> str:
+    """Return the class and the message of a failed attempt's error, and its stored results."""
+    notes = [f"({note})" for note in _notes(error) if note.startswith(_STORED_RESULTS)]
+    return " ".join([f"{type(error).__name__}: {text_of(error)}", *notes])
+
+
+def _notes(error: BaseException) -> list[str]:
+    return list(map(str, vars(error).get("__notes__", ())))
 
 
 def as_agent_error(error: BaseException, depth: int = 0) -> QuorateError:

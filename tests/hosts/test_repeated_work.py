@@ -84,9 +84,9 @@ async def cluster_of(count=1):
 
 async def make_calls(via):
     wallet = via.agents.get(Wallet, "wallet")
-    assert sorted(await asyncio.gather(wallet.add("ask"), wallet.add("ask"))) == [1, 2]
+    assert sorted(await asyncio.gather(wallet.add("ask"), wallet.add("ask", 0))) == [1, 2]
     wallet.tell.add("tell")
-    wallet.tell.add("tell")
+    wallet.tell.add("tell", 0)
     pending = wallet.ask.read("tell")
     assert await wallet.read("tell") == await pending == 2, "an ask follows the earlier tells"
     assert await wallet.ask.add("pending") == 1
@@ -115,8 +115,11 @@ async def a_day_passes(host):
     return sum(len(group.machine.kv_range(ns=ns)) for ns in (deduplication.NAMESPACE, RECEIPTS))
 
 
-async def handle_twice(via, handler):
-    """Run a handler for one job, and let its first attempt fail at its end."""
+async def handle_twice(via, handler, choice=None):
+    """Run a handler for one job, and let its first attempt fail at its end.
+
+    With `choice`, the retry must stop at a doubtful call, and is retried with that delivery.
+    """
     attempts = []
 
     async def attempt(_):
@@ -125,7 +128,12 @@ async def handle_twice(via, handler):
             raise ConnectionError("the ledger is down")
 
     worker = asyncio.create_task(via.queue("work").work(attempt))
-    await (await via.queue("work").put(None))
+    job = await via.queue("work").put(None)
+    if choice:
+        with pytest.raises(quorate.JobFailed, match="DoubtfulRepeat"):
+            await job
+        await job.retry(delivery=choice)
+    await job
     worker.cancel()
     return attempts
 
@@ -185,7 +193,10 @@ async def test_a_retried_handler_loses_no_new_call_and_reads_afresh():
             assert await wallet.options(retry=3).read(f"path {attempt}") == 1
             return before, await wallet.own_id(), len(await wallet.add("large", 2 << 20))
 
-        assert await handle_twice(host, handler) == [(0, "", 2 << 20), (1, "", 2 << 20)]
+        assert await handle_twice(host, handler, "exactly_once") == [
+            (0, "", 2 << 20),
+            (1, "", 2 << 20),
+        ]
         expected = {
             "path 0": 1,
             "path 1": 1,

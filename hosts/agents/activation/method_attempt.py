@@ -20,7 +20,7 @@ from quorate.core.machine import commands
 from quorate.core.system.fence import unfenced
 from quorate.core.values import codec
 from quorate.hosts.agents.model.message import OWNER
-from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, intercept
+from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, Recipient, intercept
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -38,7 +38,7 @@ class MethodAttempt(IdempotentAttempt):
         self._failures: int = codec.decode_value(row.value)[1] if row else 0
         super().__init__(options.get(OWNER, ""), f"{self._key} {self._failures}")
 
-    def _claim(self, recipient: str, content: str) -> str:
+    def _claim(self, recipient: Recipient, content: str) -> str:
         self._has_cleaned_up |= sys.exception() is not None
         return super()._claim(recipient, content)
 

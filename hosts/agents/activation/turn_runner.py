@@ -32,6 +32,7 @@ from quorate.hosts.agents.model.log_context import belong_to, working
 from quorate.hosts.agents.model.message import (
     HAS_EFFECT,
     IMPLICIT,
+    IS_REPEAT,
     MIN_VERSION,
     NO_ARGUMENTS,
     RETRY_ID,
@@ -309,7 +310,7 @@ async def run_method(
             if method and not (method.durable or is_implicit or "kept_s" in message.options):
                 fingerprint = check_request(activation, message, method, first)
             if first is not None:
-                message.flags |= is_implicit and HAS_EFFECT
+                message.flags |= is_implicit and HAS_EFFECT | IS_REPEAT
             elif retry_id := message.options.get(RETRY_ID):
                 first = await activation.state.once().find(retry_id, message, names, until)
             if first is not None:

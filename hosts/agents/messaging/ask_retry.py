@@ -26,7 +26,12 @@ from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Named, is_st
 from quorate.hosts.agents.messaging.run_protocols import Interceptor
 from quorate.hosts.agents.model.envelope import decode_call, encode_call
 from quorate.hosts.agents.model.message import IMPLICIT, OWNER, PATIENT, RETRY_ID, WAIT_S
-from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, idempotent_attempt
+from quorate.hosts.agents.model.repeated_attempts import (
+    IdempotentAttempt,
+    ask_of,
+    idempotent_attempt,
+    note_named_message,
+)
 from quorate.hosts.agents.state.deduplication import release_name
 
 if TYPE_CHECKING:
@@ -238,7 +243,9 @@ class AskRetries:
         retry: Retry | None = options.get("retry") or (ALWAYS if is_guaranteed else None)
         sent = self._interceptor.ask_options(target, method, args, kwargs, options)
         if caller := idempotent_attempt(options):
-            sent = caller.begin_ask(target, method, args, kwargs, sent)
+            sent = caller.begin_ask(ask_of(target, method, sent), args, kwargs, sent)
+        elif "delivery" in options:
+            note_named_message(ask_of(target, method, options))
         sent = self.named(sent) if retry else _sent_options(sent)
         if type(work := call_context.get()) is BackgroundWork:
             sent = with_timeout(sent, options.get("timeout"), work)
@@ -309,9 +316,11 @@ class AskRetries:
         try:
             if caller and call.sent is None:
                 await caller.wait_stored()
-            value = await (
-                answer() if caller is None else caller.follow_ask(call.options, answer(), call)
-            )
+            if caller is None:
+                value = await answer()
+            else:
+                recipient = ask_of(call.target, call.method, None)
+                value = await caller.follow_ask(recipient, call.options, answer(), call)
         except Exception as error:
             call.end(error)
         else:

@@ -330,8 +330,8 @@ class GuaranteedSender(TaskOwner):
 
     async def store(
         self, target: str, method: str, args: Args, kwargs: Named, options: Named
-    ) -> None:
-        """Store the tell of a handler or a run together with its receipt, unless that exists.
+    ) -> bool:
+        """Store the tell of a handler or a run with its receipt. Return False if that exists.
 
         Like the stored result of an ask, a receipt does not count for a later incarnation of the
         agent, whose state lacks the effect. A tell that names `delivery` can outlast a stop.
@@ -355,11 +355,14 @@ class GuaranteedSender(TaskOwner):
         if stored is not body:
             command = commands.with_uploads([stored], command)
         size_bytes = len(data) + MESSAGE_BYTES
-        if await transact(self._group, command, size_bytes, None, f"a tell to agent {target!r}"):
-            self._on_stored(("", target, rank_in(options)), key, known.starts)
-            has_changed = target in self._starting or self._life_of(target) != life
-            if has_changed and not (self._stopped or precedes_stop(self._group.machine, key)):
-                Context().run(self._tasks.spawn, self._update_receipt(target, options))
+        what = f"a tell to agent {target!r}"
+        if not await transact(self._group, command, size_bytes, None, what):
+            return False
+        self._on_stored(("", target, rank_in(options)), key, known.starts)
+        has_changed = target in self._starting or self._life_of(target) != life
+        if has_changed and not (self._stopped or precedes_stop(self._group.machine, key)):
+            Context().run(self._tasks.spawn, self._update_receipt(target, options))
+        return True
 
     def _life_of(self, target: str) -> int:
         """Return an agent's incarnation, or 0 if it has none or its state may outlast a stop."""

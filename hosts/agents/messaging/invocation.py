@@ -13,7 +13,12 @@ from quorate.hosts.agents.messaging.ask_retry import is_repeated, through_failov
 from quorate.hosts.agents.messaging.proxy_types import Args, Named
 from quorate.hosts.agents.messaging.streams import Stream
 from quorate.hosts.agents.model.generators import STREAM
-from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, idempotent_attempt
+from quorate.hosts.agents.model.repeated_attempts import (
+    IdempotentAttempt,
+    ask_of,
+    idempotent_attempt,
+    note_named_message,
+)
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.calls import Calls
@@ -98,6 +103,8 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         options = self._to.options
         if (work := idempotent_attempt(options)) is not None:
             return self._ask_in_attempt(work, args)
+        if options and "delivery" in options:
+            note_named_message(ask_of(self._to.agent, self._to.method, options))
         return self._resend(args, options)
 
     async def _ask_in_attempt(self, work: IdempotentAttempt, args: Args) -> Any:
@@ -107,14 +114,16 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
             return await recorded.result()
         if options and is_repeated(options):
             return await self._ask_once(args, options)
+        recipient = ask_of(name, method, options)
+        sent = work.begin_ask(recipient, args, self._kwargs, options or {})
         if work.storing:
             await work.wait_stored()
-        sent = work.begin_ask(name, method, args, self._kwargs, options or {})
 
         def attempt(timeout: float | None) -> Awaitable[Any]:
             return self._resend(args, sent if timeout is None else {**sent, "timeout": timeout})
 
-        return await work.follow_ask(sent, through_failovers(attempt, sent.get("timeout")), self)
+        answer = through_failovers(attempt, sent.get("timeout"))
+        return await work.follow_ask(recipient, sent, answer, self)
 
     def _resend(self, args: Args, options: Named | None) -> Awaitable[Any]:
         work = call_context.get()

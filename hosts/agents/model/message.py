@@ -28,7 +28,8 @@ WAIT_S: Final = "wait_s"
 waits for a busy agent."""
 DEGRADED: Final = True
 HAS_EFFECT: Final = 2
-"""The flags of a reply. Only an ask with an `OWNER` gets the second, so others see a bool."""
+IS_REPEAT: Final = 4
+"""The flags of a reply. Only an ask with an `OWNER` gets the last two, so others see a bool."""
 HELD: Final = "held"
 """The option of a tell that waited for a shared commit. It may exceed `mailbox_messages_max`,
 because it arrives in a burst that its sender did not cause."""

@@ -12,7 +12,7 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Final, Protocol, Self
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self
 
 from quorate.core.calls.background_calls import resend, until_answered
 from quorate.core.errors import QuorateError, RunStarted
@@ -31,7 +31,7 @@ from quorate.core.system.tasks import start_task
 from quorate.core.values import codec
 from quorate.core.values.value_checks import are_simple
 from quorate.hosts.agents.model.envelope import encode_call
-from quorate.hosts.agents.model.message import HAS_EFFECT, IMPLICIT, OWNER
+from quorate.hosts.agents.model.message import HAS_EFFECT, IMPLICIT, IS_REPEAT, OWNER
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.model.write_results import pack, unpack
 
@@ -55,6 +55,36 @@ Effect = Callable[[str], Awaitable[Any]]
 """Makes a call under the given request ID."""
 
 
+class Recipient(NamedTuple):
+    """Where a call goes."""
+
+    label: str
+    """Stored IDs are derived from it."""
+    target: str = ""
+    """Names the agent, queue or topic, or is "" if the call is not a message."""
+    method: str = ""
+    is_plain: bool = False
+    """Whether it is a message that names neither a `delivery` nor a `request_id`."""
+
+    def __str__(self) -> str:
+        return f"{self.method:.60}() of {self.target:.100}"
+
+
+def is_plain(options: Mapping[str, Any] | None) -> bool:
+    """See `Recipient.is_plain`."""
+    return not (options and (options.get("delivery") or options.get("request_id")))
+
+
+def ask_of(agent: str, method: str, options: Mapping[str, Any] | None) -> Recipient:
+    """Return the recipient of an ask with these options."""
+    return Recipient(f"ask {method} {agent}", f"agent {agent!r}", method, is_plain(options))
+
+
+def stem_of(id_: str) -> str:
+    """Return the part of a call's ID that all equal calls share."""
+    return id_.rpartition("-")[0]
+
+
 class _Ask(Protocol):
     @property
     def flags(self) -> int: ...
@@ -73,6 +103,12 @@ def idempotent_attempt(options: Mapping[str, Any] | None = None) -> IdempotentAt
     if not isinstance(work, IdempotentAttempt) or not work.is_current():
         return None
     return None if options and options.get("delivery") not in (None, "exactly_once") else work
+
+
+def note_named_message(recipient: Recipient) -> None:
+    """Show the running attempt a message whose `delivery` keeps it from handling it."""
+    if work := idempotent_attempt():
+        work.on_named_message(recipient)
 
 
 def intercept(
@@ -104,7 +140,7 @@ class IdempotentAttempt(Attempt):
         self.owner = owner
         self._part = part
         self.storing: list[asyncio.Task[None]] = []
-        """The tells that may not be stored yet."""
+        """The tells and records that may not be stored yet."""
         self._turn = current_turn.get()
         self._counts: dict[str, int] = {}
         self._contents: dict[tuple[str, str], str] = {}
@@ -137,16 +173,32 @@ class IdempotentAttempt(Attempt):
         """Count the following calls from this encoded value, at which an attempt can resume."""
         self._progress = blake2b(codec.canonical(progress)).hexdigest()
 
-    def _claim(self, recipient: str, content: str) -> str:
-        text = f"{self.owner}\0{self._part}\0{self._progress}\0{recipient}\0{content}"
-        stem = blake2b(text.encode(errors="surrogatepass"), digest_size=12).hexdigest()
+    def on_named_message(self, recipient: Recipient) -> None:
+        """Note a message that names a `delivery` or a `request_id`."""
+
+    def was_in_doubt(self, recipient: Recipient, content: Callable[[], str]) -> bool:
+        """Return whether an earlier attempt has sent this call without a `delivery`, and stopped.
+
+        If a deploy then names `exactly_once`, the call must keep its ID.
+        """
+        return False
+
+    def _stem(self, recipient: Recipient, content: str) -> str:
+        text = f"{self.owner}\0{self._part}\0{self._progress}\0{recipient.label}\0{content}"
+        return blake2b(text.encode(errors="surrogatepass"), digest_size=12).hexdigest()
+
+    def _claim(self, recipient: Recipient, content: str) -> str:
+        stem = self._stem(recipient, content)
         count = self._counts[stem] = self._counts.get(stem, 0) + 1
         if max(count, len(self._counts)) >= DISTINCT_CALLS_MAX:
             self.is_over = True
             log.warning("a handler or a step has made too many calls: a retry may repeat the rest")
         return f"{stem}-{count}"
 
-    def _unclaim(self, id_: str) -> None:
+    async def _on_effect(self, recipient: Recipient, id_: str, *, is_repeat: bool) -> None:
+        """Note the effect of a call, before its caller gets the result."""
+
+    def _on_no_effect(self, recipient: Recipient, id_: str, error: Exception | None) -> None:
         """Let the next equal call have the ID of one without effect, as when a handler polls."""
         stem, _, number = id_.rpartition("-")
         if str(self._counts.get(stem)) == number and (count := self._counts.pop(stem) - 1):
@@ -155,41 +207,55 @@ class IdempotentAttempt(Attempt):
     # --- asks -------------------------------------------------------------------------------------
 
     def begin_ask(
-        self, agent: str, method: str, args: tuple[Any, ...], kwargs: Options, options: Options
+        self, recipient: Recipient, args: tuple[Any, ...], kwargs: Options, options: Options
     ) -> Options:
         """Return the options with which to send an ask."""
         sent = {**options, OWNER: self.owner}
-        if "request_id" not in options:
-            content = arguments_digest(args, kwargs, method)
-            sent["request_id"] = self._claim(f"ask {method} {agent}", content)
-            if "delivery" not in options:
-                sent[IMPLICIT] = 1
+        if "request_id" in options:
+            self.on_named_message(recipient)
+            return sent
+        content = arguments_digest(args, kwargs, recipient.method)
+        sent["request_id"] = self._claim(recipient, content)
+        if "delivery" not in options:
+            sent[IMPLICIT] = 1
         return sent
 
-    async def follow_ask(self, options: Options, answer: Awaitable[Any], ask: _Ask) -> Any:
+    async def follow_ask(
+        self, recipient: Recipient, options: Options, answer: Awaitable[Any], ask: _Ask
+    ) -> Any:
         """Return the answer to an ask that has these options, and note whether it had an effect."""
+        id_ = options["request_id"]
         has_effect = True
+        failure = None
         try:
             value = await answer
             has_effect = IMPLICIT not in options or bool(ask.flags & HAS_EFFECT)
-            return value
         except Exception as error:
             has_effect = isinstance(error, RunStarted)
+            failure = error
             raise
         finally:
             self.has_effect |= has_effect
             if not has_effect:
-                self._unclaim(options["request_id"])
+                self._on_no_effect(recipient, id_, failure)
+        if has_effect and IMPLICIT in options:
+            await self._on_effect(recipient, id_, is_repeat=bool(ask.flags & IS_REPEAT))
+        return value
 
     # --- tells ------------------------------------------------------------------------------------
 
-    def tell(self, recipient: str, content: str, store: Effect) -> None:
-        """Start to store a tell. `store` gets the key of its receipt."""
-        self._store(self._claim(recipient, content), store)
+    def tell(self, recipient: Recipient, content: str, store: Effect) -> None:
+        """Start to store a tell. `store` gets the key of its receipt, and says if it was new."""
+        id_ = self._claim(recipient, content)
 
-    def _store(self, id_: str, store: Effect) -> None:
+        async def store_and_note() -> None:
+            await self._on_effect(recipient, id_, is_repeat=await store(id_) is False)
+
+        self._start_storing(store_and_note)
+
+    def _start_storing(self, store: Callable[[], Awaitable[object]]) -> None:
         async def repeat() -> None:
-            await unfenced(until_answered)(lambda: store(id_))
+            await unfenced(until_answered)(store)
 
         def forget(task: asyncio.Task[None]) -> None:
             if task.cancelled() or task.exception() is None:
@@ -212,21 +278,23 @@ class IdempotentAttempt(Attempt):
     # --- puts and publishes -----------------------------------------------------------------------
 
     async def once(
-        self, transport: GroupTransport, recipient: str, content: str, effect: Effect
+        self, transport: GroupTransport, recipient: Recipient, content: str, effect: Effect
     ) -> Any:
         """Make a call, unless an earlier attempt has, and return its first result."""
         id_ = self._claim(recipient, content)
         try:
-            return await self._with_receipt(transport, id_, effect)
-        except Exception:
-            self._unclaim(id_)
+            result, is_repeat = await self._with_receipt(transport, id_, effect)
+        except Exception as error:
+            self._on_no_effect(recipient, id_, error)
             raise
+        await self._on_effect(recipient, id_, is_repeat=is_repeat)
+        return result
 
     async def once_under(
         self,
         request_id: str | None,
         transport: GroupTransport,
-        recipient: str,
+        recipient: Recipient,
         content: str,
         effect: Effect,
     ) -> Any:
@@ -238,22 +306,27 @@ class IdempotentAttempt(Attempt):
         """
         if not request_id:
             return await self.once(transport, recipient, content, effect)
-        if self._contents.get((recipient, request_id), content) != content:
-            raise reuse_error(recipient, request_id)
+        if self._contents.get((recipient.label, request_id), content) != content:
+            raise reuse_error(recipient.label, request_id)
         result = await self.once(transport, recipient, request_id, effect)
-        self._contents[recipient, request_id] = content
+        self._contents[recipient.label, request_id] = content
         return result
 
-    async def _with_receipt(self, transport: GroupTransport, id_: str, effect: Effect) -> Any:
-        """The call's request ID covers the time between its effect and the receipt."""
+    async def _with_receipt(
+        self, transport: GroupTransport, id_: str, effect: Effect
+    ) -> tuple[Any, bool]:
+        """Return the result, and whether a receipt had it.
+
+        The call's request ID covers the time between its effect and the receipt.
+        """
         if row := await transport.read("local", None, Machine.kv_get, id_, RECEIPTS):
-            return unpack(codec.decode_value(row.value)[1])
+            return unpack(codec.decode_value(row.value)[1]), True
         result = await tracked(transport, id_, effect)
         with suppress(QuorateError):
             data = codec.encode_value([self.owner, pack(result)])
             await unfenced(transport.propose)(commands.put(id_, data, ns=RECEIPTS), len(data), None)
             release_soon(transport, id_)
-        return result
+        return result, False
 
     def call_as(self, options: Mapping[str, Any]) -> Attempt:
         """Return the attempt that makes a call itself. Only the program's own ID can be reused."""
@@ -266,15 +339,17 @@ class IdempotentAttempt(Attempt):
         self.has_effect = True
         if call.__name__ != "publish" or self.leaves_to_turn():
             return None
-        if options.get("consistency") not in (None, "strong"):
-            return None
         topic, values = handle_of(call, args)
+        recipient = Recipient(
+            f"publish {topic.name}", f"topic {topic.name!r}", "publish", is_plain(options)
+        )
+        if options.get("consistency") not in (None, "strong"):
+            self.on_named_message(recipient)
+            return None
         named = {name: options[name] for name in ("subject", "value") if name in options}
         content = arguments_digest(values, named, "publish")
         effect = self._effect(call, args, options)
-        return self.once_under(
-            options.get("request_id"), topic._group, f"publish {topic.name}", content, effect
-        )
+        return self.once_under(options.get("request_id"), topic._group, recipient, content, effect)
 
     def _effect(self, call: Callable[..., Any], args: tuple[Any, ...], options: Options) -> Effect:
         async def effect(id_: str) -> Any:

@@ -131,18 +131,18 @@ async def ask(call: Call, message: Message) -> tuple[Any, int]:
     return await answer, sent.flags
 
 
-async def tell(call: Call, message: Message) -> None:
+async def tell(call: Call, message: Message) -> bool | None:
     name, method, args, kwargs, options = opened(call, message)
     options.pop(STREAM, None)
     parts = call.host.runtime.agents.parts
     if OWNER in options and RECEIPT in options:
-        await parts.calls.store_tell(name, method, args, kwargs, options)
-        return
+        return await parts.calls.store_tell(name, method, args, kwargs, options)
     try:
         parts.calls.tell(name, method, args, kwargs, options)
     except MailboxFull as error:  # the client's `tell` has already returned
         parts.dead_letters.add(name, AgentMessage("tell", method), str(error))
         raise
+    return None
 
 
 async def keep_dead(
