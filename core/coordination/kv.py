@@ -201,6 +201,9 @@ class KV:
         group = self._group
         group.once.name(request_id, None)  # check it before anything is uploaded
         intent = intent_of(command) if request_id and command[0] != ops.DELETE_PREFIX else None
+        timeless = None
+        if intent is not None and commands.has_ttl(command):
+            timeless = intent_of(command, is_timeless=True)
         command, size_bytes, timeout = await group.large.prepare(
             self._ns, command, size_bytes, timeout, retry
         )
@@ -211,9 +214,8 @@ class KV:
             command = commands.start_ttls(command, await group.ttl_start_ms(timeout))
             timeout = left()
         scope = f"txn\0{self._ns}" if key is None else f"kv\0{self._ns}\0{key}"
-        return await group.once.propose(
-            scope, command, size_bytes, timeout, request_id, retry, shape=shape, intent=intent
-        )
+        propose = partial(group.once.propose, shape=shape, intent=intent, timeless=timeless)
+        return await propose(scope, command, size_bytes, timeout, request_id, retry)
 
     def _check_writer(self) -> None:
         """Refuse a replaced agent, but not quorate's own work that has inherited its context."""

@@ -229,9 +229,7 @@ class Leases(PublicApi):
 
         async def attempt(left_s: float) -> Lease:
             until = self.now() + left_s
-            _, _, answer = await once.propose(
-                THING, command, 32, left_s, name, intent=request_id and command[1]
-            )
+            _, _, answer = await once.propose(THING, command, 32, left_s, name)
             _, lease, ttl_ms, _ = results.raise_for(answer, "lease")
             sent_at = self.now()
             if lease not in self._held:

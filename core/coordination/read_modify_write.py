@@ -94,8 +94,9 @@ async def change(
         return command, size_bytes
 
     async def propose(command: commands.Command, size_bytes: int) -> Applied:
+        options = left(), name, retry
         return await once.propose(
-            scope, command, size_bytes, left(), name, retry, shape=ops.TXN, intent=intent
+            scope, command, size_bytes, *options, shape=ops.TXN, intent=intent, timeless=timeless
         )
 
     def read(left_s: float) -> Awaitable[KvRecord | None]:
@@ -137,6 +138,7 @@ async def change(
     once = group.once
     name = once.name(request_id, retry)
     intent = request_id and [by, ttl_ms]  # a function cannot be compared
+    timeless = [by, 0] if ttl_ms else None
     level = "local" if name is None else "linearizable"
     tries = 0
     with once.tracker.using(name):

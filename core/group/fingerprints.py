@@ -11,18 +11,22 @@ import sys
 from collections.abc import Awaitable, Callable, Generator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
+from functools import partial
 from hashlib import blake2b
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from quorate.core.errors import UsageError
 from quorate.core.machine import ops
+from quorate.core.machine.commands import has_ttl
 from quorate.core.machine.request_ids import DIGEST_BYTES, is_repeat
 from quorate.core.system.clock import fresh_random
 from quorate.core.values import codec
 
 FINGERPRINT: Final = "r"
 """The key of a fingerprint in the carried context of a job or a run."""
+TIMELESS: Final = "rt"
+"""Likewise for the digest of a job's arguments without `delay` and `expires`, if it has them."""
 CALLER: Final = "w"
 """The key of `caller()` in the options of a message, and in the context of a client's call."""
 UNKNOWN_CALLER: Final = b"?"
@@ -120,15 +124,19 @@ def act_for(context: Any) -> None:
     current_attempt.set(Attempt(caller=given if is_valid else UNKNOWN_CALLER))
 
 
-def intent_of(command: Sequence[Any]) -> list[Any]:
+def intent_of(command: Sequence[Any], *, is_timeless: bool = False) -> list[Any]:
     """Return the parts of a write of keys, before any upload, that a repeat cannot change.
 
-    A repeat may have another lease, job token or lock claim, and its TTL starts later.
+    A repeat may have another lease, job token or lock claim, and its TTL starts later. If
+    `is_timeless`, the result is that of the same write without TTLs.
     """
     op = command[0]
     if op == ops.TXN:
         compares = [_compared(*compare[1:]) for compare in command[1]]
-        return [compares, *([intent_of(part) for part in branch] for branch in command[2:])]
+        of_part = partial(intent_of, is_timeless=is_timeless)
+        return [compares, *(list(map(of_part, branch)) for branch in command[2:])]
+    if is_timeless and has_ttl(command):
+        command = (*command[:4], 0, *command[5:])
     if op in (ops.PUT, ops.COMPARE_AND_SET):
         key, value, lease = command[2:5]
         expiry = bool(lease) if isinstance(lease, int) else lease[0]
@@ -145,7 +153,13 @@ def _compared(key: str, target: str, operator: str, operand: Any) -> list[Any]:
 
 def is_reused(first: Any, second: Any) -> bool:
     """Return whether the carried contexts of two requests with one ID belong to different ones."""
-    return not is_repeat(_field(first, FINGERPRINT) or b"", _field(second, FINGERPRINT) or b"")
+    if is_repeat(_field(first, FINGERPRINT) or b"", _field(second, FINGERPRINT) or b""):
+        return False
+    return _timeless(first) != _timeless(second)
+
+
+def _timeless(context: Any) -> bytes:
+    return _field(context, TIMELESS) or (_field(context, FINGERPRINT) or b"")[:DIGEST_BYTES]
 
 
 def _field(context: Any, key: str) -> bytes | None:

@@ -25,6 +25,7 @@ from quorate.core.machine import commands, ops, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.limits import REQUEST_KEY_BYTES
 from quorate.core.machine.machine import Machine
+from quorate.core.machine.request_ids import DIGEST_BYTES, with_timeless
 from quorate.core.system.clock import Clock, Scheduler
 from quorate.core.values import codec
 from quorate.core.values.value_checks import check_text
@@ -146,13 +147,15 @@ class IdempotentProposer:
         *,
         shape: int | None = None,
         intent: object = None,
+        timeless: object = None,
     ) -> Applied:
         """Like `Group.propose`, but all attempts with this ID take effect once.
 
         Without `request_id`, an ID is generated if there is a `retry`, and otherwise none is used.
         The index, term and result are those of the first application. `shape` (see `commands.once`)
         defaults to the command's operation. With an `intent` (see `fingerprint`), a different
-        request under the caller's own ID raises `UsageError`.
+        request under the caller's own ID raises `UsageError`. If the command has TTLs, `timeless`
+        is its intent without them, and a request that shares either is a repeat.
         """
         if (name := self.name(request_id, retry)) is None:
             return await self._transport.propose(command, size_bytes, timeout)
@@ -161,10 +164,14 @@ class IdempotentProposer:
         if request_id is not None and intent is not None:
             commands.validate(command)  # or the intent might not be encodable
             fingerprint = self.fingerprint(scope, name, intent)
-        once = commands.once(
-            key_of(scope, name), op if shape is None else shape, command, fingerprint
-        )
-        attempt = partial(self._attempt, once, size_bytes + ONCE_OVERHEAD_BYTES, name)
+        forms = [fingerprint]
+        if fingerprint and timeless is not None:
+            # Only the plain form lets another attempt of the same work change the arguments.
+            forms = [with_timeless(fingerprint, fingerprints.digest(timeless))]
+            forms += [fingerprint] * (len(fingerprint) == 3 * DIGEST_BYTES)
+        key, shape = key_of(scope, name), op if shape is None else shape
+        onces = [commands.once(key, shape, command, form) for form in forms]
+        attempt = partial(self._attempt, onces, size_bytes + ONCE_OVERHEAD_BYTES, name)
         return await self.again(attempt, timeout=timeout, request_id=name, retry=retry)
 
     def name(self, request_id: str | None, retry: Retry | int | None) -> str | None:
@@ -224,10 +231,15 @@ class IdempotentProposer:
         return _first_value(answer, request_id)
 
     async def _attempt(
-        self, once: Command, size_bytes: int, request_id: str, left_s: float
+        self, onces: list[Command], size_bytes: int, request_id: str, left_s: float
     ) -> Applied:
+        """Propose a request. If its fingerprint is refused, propose its second form, if any."""
+        once, now = onces[0], self._transport.clock.monotonic
+        until = now() + left_s
         try:
             _, _, answer = await self._transport.propose(once, size_bytes, max(0.0, left_s))
+            if len(onces) > 1 and answer == results.REQUEST_REUSED:
+                return await self._attempt(onces[1:], size_bytes, request_id, until - now())
             _, index, term, first = results.raise_for(answer, f"request {request_id!r}")
         except SessionExpired as error:
             raise OutcomeUnknown(str(error), request_id=request_id) from error

@@ -27,6 +27,7 @@ from quorate.core.machine.results import FAILED, REQUEST_REUSED, REQUESTS_FULL, 
 from quorate.core.machine.store import REQUESTS
 from quorate.core.machine.write_batch import TOPICS, WriteBatch
 from quorate.core.values import codec
+from quorate.core.version import CALL_RULES_VERSION
 
 NOT_NOW: Final = frozenset(("queue_full", "jobs_moved", "upload_gone"))
 """Transient failures, which map to `Unavailable` and are not stored."""
@@ -47,6 +48,19 @@ def is_repeat(first: bytes, second: bytes) -> bool:
     work, attempt = slice(DIGEST_BYTES, 2 * DIGEST_BYTES), slice(2 * DIGEST_BYTES, 3 * DIGEST_BYTES)
     is_same_work = len(second) == 3 * DIGEST_BYTES and first[work] == second[work]
     return is_same_work and first[attempt] != second[attempt]
+
+
+def with_timeless(fingerprint: bytes, timeless: bytes) -> bytes:
+    """Append the digest of the arguments without their TTLs, which a repeat computes anew.
+
+    The first digest still covers the TTLs, because 0.5.0 stores and compares only that one.
+    """
+    return fingerprint[: 3 * DIGEST_BYTES] + timeless
+
+
+def _timeless(fingerprint: bytes) -> bytes:
+    is_appended = len(fingerprint) in (2 * DIGEST_BYTES, 4 * DIGEST_BYTES)
+    return fingerprint[-DIGEST_BYTES:] if is_appended else fingerprint[:DIGEST_BYTES]
 
 
 def split_shape(shape: Any) -> tuple[int, bytes]:
@@ -114,7 +128,10 @@ class RequestIds:
         if recorded is not None:
             shape_then, index, term, answer = codec.loads(recorded)[:4]
             (kind_then, first), (kind, second) = split_shape(shape_then), split_shape(shape)
-            if kind_then != kind or not is_repeat(first, second):
+            is_same = is_repeat(first, second) or (
+                self._version() >= CALL_RULES_VERSION and _timeless(first) == _timeless(second)
+            )
+            if kind_then != kind or not is_same:
                 return REQUEST_REUSED
             fx.carried_bytes = len(recorded)
             return [fx.revision, index, term, answer]

@@ -86,7 +86,7 @@ async def grant(call: Call, request: Grant) -> Lease:
         raise UsageError(f"ttl must be at least {TTL_MIN_S} seconds, not {request.ttl}")
     command = commands.lease_grant(int(request.ttl * 1000), call.group.new_id())
     result = results.raise_for(await propose(call, THING, command), "lease")
-    return Lease(str(result[1]), request.ttl)
+    return Lease(str(result[1]), result[2] / 1000)  # a repeat may have asked for another TTL
 
 
 @Operation(

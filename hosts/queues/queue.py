@@ -28,7 +28,9 @@ from quorate.core.errors import (
 )
 from quorate.core.group.fingerprints import (
     FINGERPRINT,
+    TIMELESS,
     current_attempt,
+    digest,
     is_reused,
     read_listing,
     reuse_error,
@@ -280,9 +282,13 @@ class Queue[V = Any]:
         """Add the fingerprint of a put under the caller's own ID to the context of its jobs."""
         if (id_ := change.get("request_id")) is None:
             return options
-        intent = [*map(canonical, values), encode_options(options._replace(carried=None))]
+        compared, bare = [*map(canonical, values)], options._replace(carried=None)
+        intent = [*compared, encode_options(bare)]
         fingerprint = self._transport.once.fingerprint(self.name, checks.job_id(id_), intent)
         carried: dict[str, Any] = {**(options.carried or {}), FINGERPRINT: fingerprint}
+        if options.delay_s or options.expires_s is not None:
+            timeless = encode_options(bare._replace(delay_s=0, expires_s=None))
+            carried[TIMELESS] = digest([*compared, timeless])
         return options._replace(carried=carried) if fingerprint else options
 
     async def _stored_job(self, view: View, options: PutOptions, timeout: float | None) -> Job[V]:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from hashlib import blake2b
 from itertools import count
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import web
 
@@ -76,7 +76,7 @@ class Fingerprints:
         Args:
             scope: The resource within which the key is unique.
             key: A valid `Idempotency-Key`.
-            fingerprint: A digest of the request.
+            fingerprint: The digests of the request (see `fingerprint`).
             timeout_s: Seconds to wait for the group.
             needs_majority: If false, this host decides alone when the group does not answer.
 
@@ -90,17 +90,18 @@ class Fingerprints:
         group = self._group()
         kept = group.once.known_first(_open_record(group, scope, key), key)
         may_ask = _has_room(group) and (needs_majority or _is_reachable(group))
-        if may_ask and self._recall(scope, key) in (None, fingerprint):
-            own: list[object] = [fingerprint, group.new_id()]
+        if may_ask and _matches(self._recall(scope, key) or fingerprint, fingerprint):
+            exact, timeless = fingerprint[:FINGERPRINT_BYTES], fingerprint[FINGERPRINT_BYTES:]
+            own: list[object] = [exact, group.new_id(), *([timeless] if timeless else [])]
             wait_s = timeout_s if needs_majority else min(timeout_s / 2, OPTIONAL_WAIT_S)
             with suppress(*(() if needs_majority else (Unavailable,))):
                 record, kept = await _store(group, scope, key, own, wait_s)
                 is_first = kept == own and self._recall(scope, key) is None
-        known = self._recall(scope, key) if kept is None else kept[0]
+        known = self._recall(scope, key) if kept is None else b"".join([kept[0], *kept[2:]])
         if known is None:
             known, is_first = fingerprint, True
             self._remember(scope, key, fingerprint)
-        return Claim(scope, key, known == fingerprint, is_first, record)
+        return Claim(scope, key, _matches(known, fingerprint), is_first, record)
 
     async def release(self, claim: Claim) -> None:
         """Free the key of a request that was invalid, so that a corrected request may use it."""
@@ -120,6 +121,12 @@ class Fingerprints:
         self._remembered[key_of(scope, key)] = (fingerprint, monotonic() + KEPT_S)
         if len(self._remembered) > REMEMBERED_MAX_KEYS:
             self._remembered.popitem(last=False)
+
+
+def _matches(first: bytes, second: bytes) -> bool:
+    """Return whether two requests are equal with their times, or without them."""
+    exact, timeless = slice(FINGERPRINT_BYTES), slice(-FINGERPRINT_BYTES, None)
+    return first[exact] == second[exact] or first[timeless] == second[timeless]
 
 
 async def _store(
@@ -167,6 +174,16 @@ def _is_reachable(group: Group) -> bool:
 FINGERPRINTS: web.AppKey[Fingerprints] = web.AppKey("fingerprints")
 FINGERPRINT_BYTES: Final = 16
 CONDITIONS: Final = ("If-Match", "If-None-Match")
+TIMES_IN_QUERY: Final = {"kv.put": ("ttl",)}
+TIMES_IN_BODY: Final = {
+    "kv.extend": ("ttl",),
+    "kv.txn": ("ttl",),
+    "leases.grant": ("ttl",),
+    "queues.put": ("delay", "expires"),
+    "queues.put_many": ("delay", "expires"),
+    "runs.start": ("delay",),
+}
+"""The fields that count from the request, so that a repeat may compute them anew."""
 
 
 async def checked(
@@ -209,16 +226,40 @@ async def checked(
 
 
 async def fingerprint(request: Request, operation: Operation) -> bytes:
-    """Return a digest of the request, ignoring its wait options, encoding and JSON layout."""
-    body = await parsing.body(request) if operation.has_body else b""
+    """Return a digest of the request, ignoring its wait options, encoding and JSON layout.
+
+    If the request has times, a digest without them follows. 0.5.0 compares only the first.
+    """
+    body = timeless_body = await parsing.body(request) if operation.has_body else b""
     is_raw = parsing.is_raw(request)
     if operation.has_body and not is_raw:
         with suppress(UsageError, RecursionError):  # The handler reports malformed JSON.
-            body = json.dumps(parse(body or b"{}"), sort_keys=True).encode()
+            fields = parse(body or b"{}")
+            body = timeless_body = json.dumps(fields, sort_keys=True).encode()
+            if times := TIMES_IN_BODY.get(operation.name):
+                timeless_body = json.dumps(_without(times, fields), sort_keys=True).encode()
     query = sorted(pair for pair in request.query.items() if pair[0] not in WAITING)
+    times = TIMES_IN_QUERY.get(operation.name, ())
+    timeless_query = [pair for pair in query if pair[0] not in times]
     conditions = [request.headers.getall(name, []) for name in CONDITIONS]
-    head = json.dumps([request.method, request.path, query, conditions, is_raw and bool(body)])
-    return blake2b(head.encode() + body, digest_size=FINGERPRINT_BYTES).digest()
+
+    def digest(query: object, body: bytes) -> bytes:
+        head = json.dumps([request.method, request.path, query, conditions, is_raw and bool(body)])
+        return blake2b(head.encode() + body, digest_size=FINGERPRINT_BYTES).digest()
+
+    has_times = (timeless_query, timeless_body) != (query, body)
+    return digest(query, body) + (digest(timeless_query, timeless_body) if has_times else b"")
+
+
+def _without(times: tuple[str, ...], fields: Any, branches: Any = ("then", "else")) -> Any:
+    """Remove fields from a JSON object, and from the steps of its branches."""
+    if fields.__class__ is not dict:
+        return fields
+    kept = {name: value for name, value in fields.items() if name not in times}
+    for name in branches:
+        if kept.get(name).__class__ is list:
+            kept[name] = [_without(times, step, ()) for step in kept[name]]
+    return kept
 
 
 def _scopes(request: Request, operation: Operation) -> list[str]:

@@ -204,7 +204,6 @@ WRITES = {
     "txn": lambda side, entry, id_: side.kv.txn(Then(put("t", entry, ttl=9)), request_id=id_),
     "register": lambda side, entry, id_: side.registry.register(id_, entry, request_id=id_),
     "meta": change_meta,
-    "lease": lambda side, entry, id_: side.leases.grant(50 + entry["n"], request_id=id_),
     "job": finish_job,
     "jobs": lambda side, entry, id_: side.queue("q").put_many([0, entry], request_id=id_),
     "strong publish": publish("strong"),

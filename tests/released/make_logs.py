@@ -14,12 +14,14 @@ from datetime import datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
+from quorate.core.group.fingerprints import digest
 from quorate.core.machine import commands, ops
 from quorate.core.machine.agents import agent_commands
 from quorate.core.machine.jobs import job_commands as jobs
 from quorate.core.machine.jobs.job_commands import Options, Take
 from quorate.core.machine.large_values import hash_reference
 from quorate.core.machine.limits import REQUESTS_BYTES_MAX, REQUESTS_CROWDED_RATIO
+from quorate.core.machine.request_ids import with_timeless
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.values import codec
 from tests.live.releases import COMMAND_VERSIONS, run_python, source_tree
@@ -143,6 +145,13 @@ def expired_keys(version):
     yield commands.tick(1, 1, NOW_MS + TTL_MS, 0)
 
 
+def other_ttls(version):
+    for ttl_ms in (TTL_MS, TTL_MS - 1):
+        fingerprint = with_timeless(digest(ttl_ms), digest())
+        put = commands.put("key", ONE, (ttl_ms, NOW_MS))
+        yield commands.once(bytes(16), ops.PUT, put, fingerprint)
+
+
 SCENARIOS = {
     comparisons: (3, 4, 7, 9, 10, 11, 12),
     named_zones: (11, 12),
@@ -157,6 +166,7 @@ SCENARIOS = {
     handled_messages: (11, 12),
     stop_with_messages: (11, 12),
     expired_keys: (11, 12),
+    other_ttls: (12,),
 }
 """The command versions for which each scenario is stored."""
 

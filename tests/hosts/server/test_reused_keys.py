@@ -18,13 +18,21 @@ DIFFERENT = [
     ("PUT", "kv/float", 1, 1.0),
     ("PUT", "stores/carts/keys/k", {"a": 1}, {"a": 2}),
     ("PUT", "stores/carts/keys/s?consistency=strong", 1, 2),
-    ("POST", "leases", {"ttl": 60}, {"ttl": 61}),
+    ("PUT", "kv/timed?ttl=60", {"ttl": 1}, {"ttl": 2}),
     ("POST", "agents", {"class": "Till", "name": "till"}, {"class": "Till", "name": "other"}),
     ("POST", "agents/till/call", {"method": "pay", "args": [1]}, {"method": "pay", "args": [2]}),
-    ("POST", "runs", WAIT, {**WAIT, "delay": 5}),
+    ("POST", "runs", WAIT, {**WAIT, "key": "other"}),
     ("POST", "runs/k-1/send", {"name": "note", "value": 1}, {"name": "note", "value": 2}),
     ("POST", "queues/q/jobs", {"value": 1}, {"value": 2}),
     ("POST", "topics/news/messages", {"subject": "s", "value": 1}, {"subject": "s", "value": 2}),
+]
+STEP = {"op": "put", "key": "t", "value": 1}
+TIMED = [
+    ("PUT", "kv/k?ttl={}", lambda seconds: 1),
+    ("POST", "ttl/e", lambda seconds: {"ttl": seconds}),
+    ("POST", "kv:txn", lambda seconds: {"then": [{**STEP, "ttl": seconds}]}),
+    ("POST", "leases", lambda seconds: {"ttl": seconds}),
+    ("POST", "queues/q/jobs", lambda seconds: {"delay": seconds, "expires": 2 * seconds}),
 ]
 
 
@@ -45,6 +53,17 @@ def with_cluster(scenario, count):
             await scenario(cluster, ask)
 
     asyncio.run(main())
+
+
+def test_a_repeat_may_compute_its_times_anew():
+    async def scenario(cluster, ask):
+        await cluster.hosts["a"].kv.put("e", 1, ttl=30)
+        for method, path, body in TIMED:
+            first = await ask("a", method, path.format(60), body(60))
+            assert first[0] < 300, first
+            assert await ask("b", method, path.format(58), body(58)) == first
+
+    with_cluster(scenario, 3)
 
 
 @pytest.mark.parametrize("count", [1, 3])
