@@ -25,7 +25,15 @@ from quorate.core.coordination.holders import Holder, count_waiters, holding, in
 from quorate.core.coordination.leases import Lease, Leases
 from quorate.core.coordination.spare_leases import SpareLeases
 from quorate.core.coordination.txn import IsHeld
-from quorate.core.errors import Held, LeaseExpired, LockLost, OutcomeUnknown, QuorateError, Timeout
+from quorate.core.errors import (
+    Held,
+    LeaseExpired,
+    LockLost,
+    OutcomeUnknown,
+    QuorateError,
+    Timeout,
+)
+from quorate.core.group.borrowed_claims import is_clean, release_key
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.wait_queue import ClaimId, Kind
 from quorate.core.machine import argument_checks, commands, locks, results
@@ -454,13 +462,13 @@ class Claim:
         """Release the claim. The answer ends its fence, or shows that it had been lost."""
         leases, why_lost = self._claims.leases, UNCONFIRMED
         try:
-            answer = await leases.undoing.until_answered(command)
+            answer = await self._propose_release(grant, command)
             if answer == results.NOT_HOLDER:
                 # While its lease lives, only an earlier attempt can have removed the claim.
                 with suppress(QuorateError):
                     why_lost = "" if await self._repeat(partial(leases.keep, lease.id)) else ENDED
             elif answer is not None:
-                why_lost = ENDED if results.is_failed(answer) or answer[2:] else ""
+                why_lost = "" if is_clean(answer) else ENDED
             return answer
         finally:
             grant.end(why_lost)
@@ -468,6 +476,25 @@ class Claim:
                 is_spare = is_reusable and not grant.why_lost
                 dispose = self._claims.spare.add if is_spare else leases.drop
                 dispose(lease)
+
+    async def _propose_release(self, grant: Grant, command: Command) -> results.Result | None:
+        """Propose a release, with a record for the turns of unfinished asks if there are any."""
+        group, until_answered = self._group, self._claims.leases.undoing.until_answered
+        if not grant.asks:
+            return await until_answered(command)
+        key = release_key(grant.claim)
+        answer = await until_answered(commands.once(key, command[0], command))
+        if answer is None or results.is_failed(answer):  # the group has no room for the record
+            return await until_answered(command)
+
+        def forget() -> None:
+            if group.own_loop.is_current:  # after an ask on another loop, the record only expires
+                group.once.forget_soon(key)
+
+        grant.on_asks_ended = forget
+        if not grant.asks:
+            forget()
+        return answer[3]
 
     # --- commands for locks and elections ---------------------------------------------------------
 

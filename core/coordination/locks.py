@@ -1,6 +1,6 @@
 """Distributed locks and semaphores with fencing tokens.
 
-A holder can stall and lose its lock. The cluster then refuses the writes of its block. A resource
+A holder can stall and lose its lock. The cluster then refuses its writes and asks. A resource
 outside the cluster must do the same, by rejecting a token lower than one it has seen.
 """
 
@@ -11,6 +11,7 @@ from quorate.core.coordination.holders import Holder
 from quorate.core.coordination.kv import Level
 from quorate.core.errors import UsageError
 from quorate.core.machine import argument_checks, locks
+from quorate.core.system.fence import begin_hold, end_hold
 
 SLOTS_MAX: Final = 1000
 """Limited because the holders are also entries in the lock's queue."""
@@ -58,8 +59,9 @@ class Lock(Claim):
     async def acquire(self) -> int:
         """Take the lock without a block.
 
-        Nothing is cancelled or fenced if the lock is lost later. Detect that with `lost` or
-        `wait_lost`, and guard writes with `If(lock.held)`.
+        The lock fences the task that awaits this call until `release`, and the tasks that it starts
+        meanwhile. Once the lock is lost, their writes and messages raise `LockLost`. Nothing is
+        cancelled, so detect the loss with `lost` or `wait_lost`.
 
         Returns:
             The fencing token.
@@ -75,12 +77,16 @@ class Lock(Claim):
         await self._hold()
         if self._lease is not None and not self.lost:
             self._claims.acquired[self] = self._lease
+        assert self._grant is not None
+        begin_hold(self._grant)
         return self._token
 
     async def release(self) -> None:
         """Release the lock, from any task, once the fenced writes in flight have ended.
 
-        If the cluster does not answer within 2 seconds, the release continues in the background.
+        The calling task and the one that acquired the lock are no longer fenced by it, even if it
+        was lost. If the cluster does not answer within 2 seconds, the release continues in the
+        background.
 
         Raises:
             LockLost: The lock was lost since `acquire`.
@@ -93,6 +99,7 @@ class Lock(Claim):
                 f"lock {self.name!r} is not held through this object: call release() once, on "
                 "the object whose acquire() took the lock"
             )
+        end_hold(grant)
         release = self._give_up()
         if grant.state != "lost":
             await self._wait_released(release)

@@ -18,6 +18,7 @@ from quorate.core.machine.agents import agent_commands as commands
 from quorate.core.machine.agents.agent_commands import Mark, Mode, Write
 from quorate.core.machine.commands import Policy, with_uploads
 from quorate.core.machine.records import AgentRecord
+from quorate.core.system.fence import Fence, fenced_by
 from quorate.core.values import codec
 
 _WHY_FENCED: Final = {
@@ -175,10 +176,12 @@ class Bindings:
         *,
         timeout: float | None = None,
         uploads: Sequence[bytes] = (),
+        fence: Fence | None = None,
     ) -> CommitResult:
         """Apply `writes` and `marks` atomically, at one revision.
 
-        `uploads` are the references to new large values among the writes.
+        `uploads` are the references to new large values among the writes. The commit raises
+        `LockLost` unless `fence` is held, and ignores the fence of the calling task.
 
         Raises `Fenced` if the epoch is outdated or its lease has ended, `Refused` for a reminder
         that has already fired, or `LimitExceeded` for too many reminders.
@@ -199,7 +202,8 @@ class Bindings:
         if uploads:
             command = with_uploads(uploads, command)
             size_bytes += sum(map(len, uploads))
-        index, term, answer = await self._applied(command, size_bytes, timeout)
+        with fenced_by(fence):
+            index, term, answer = await self._applied(command, size_bytes, timeout)
         if answer[0] == results.FAILED:
             _raise_refusal(name, epoch, answer)
         written = list(zip(answer[1::2], answer[2::2], strict=True))

@@ -17,7 +17,7 @@ REPEATABLE: Final = (ops.ONCE, ops.JOBS_PUT, ops.JOB_RETRY)
 
 
 def is_fenced(command: Sequence[Any]) -> bool:
-    """Return whether a valid command writes a program's keys, stores, jobs or messages."""
+    """Return whether a valid command writes a program's keys, stores, jobs, messages or state."""
     op = command[0]
     if op in KEY_WRITES:
         if command[1] == TOPICS:
@@ -27,7 +27,7 @@ def is_fenced(command: Sequence[Any]) -> bool:
         return is_fenced(command[-1])
     if op == ops.TXN:
         return any(step[1] != TOPICS and is_fenced(step) for step in (*command[2], *command[3]))
-    return op in JOB_WRITES
+    return op in JOB_WRITES or op == ops.AGENT_COMMIT
 
 
 def is_repeatable(command: Sequence[Any]) -> bool:

@@ -24,6 +24,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group import wait_queue
+from quorate.core.group.borrowed_claims import end_released
 from quorate.core.group.cluster_time import ASK_TIME, ClusterTime, ClusterTimers
 from quorate.core.group.command_versions import CommandVersions
 from quorate.core.group.crash_suspect_lock import CrashIsolation
@@ -215,7 +216,9 @@ class Group:
                 return await fail_soon(self.own_loop.create_future(), refusal)
             applied: Applied = await pending.waiter  # pyright: ignore[reportGeneralTypeIssues, reportUnknownVariableType]
             if fence is not None and applied[2] == results.LOCK_LOST:
-                raise fence.on_refused()
+                if not end_released(fence, self.machine):
+                    raise fence.on_refused()
+                return await self.propose(command, size_bytes, timeout)
             return applied  # pyright: ignore[reportUnknownVariableType]
         except asyncio.CancelledError:
             if pending is not None:

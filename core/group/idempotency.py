@@ -217,6 +217,10 @@ class IdempotentProposer:
                 tracked, request_id=name, timeout_s=seconds, chance=self._transport.rng.random
             )
 
+    def forget_soon(self, key: bytes) -> None:
+        """Delete the record of a request with the next batch."""
+        self.tracker.forget_soon(self._forget, key)
+
     async def first(self, scope: str, request_id: str, value: Any, timeout: float | None) -> Any:
         """Record `value` under the request ID, and return what its first call recorded."""
         data = codec.encode_value(value)

@@ -258,6 +258,10 @@ class Machine(MachineReads):
             is_refused, some = not self._fences.holds(fence), [command for _, command in run]
             self._apply_batch(session_id, ack_low, some, applied, is_refused=is_refused)
 
+    def holds_claims(self, fence: bytes) -> bool:
+        """Return whether all claims of a fence are held."""
+        return self._fences.holds_now(fence)
+
     def _repeat(self, command: list[Any]) -> Result | None:
         """Return the result of a `ONCE` whose request is known, which changes nothing."""
         is_known = self._request_ids.find(command[2]) is not None

@@ -1,7 +1,8 @@
-"""Makes the writes inside a lock's or a campaign's block conditional on that lock.
+"""Makes the writes of the holder of a lock or a leadership conditional on it.
 
-The block puts its `Fence` into the context, so child tasks and threads inherit it. A write carries
-the fence's claims to the state machine, which refuses it unless all of them are held.
+A block or `acquire` puts its `Fence` into the context, so child tasks and threads inherit it. A
+write carries the fence's claims to the state machine, which refuses it unless all of them are held.
+An ask carries them to its turn (`core/group/borrowed_claims.py`).
 
 Invariants:
 
@@ -15,10 +16,11 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from contextvars import ContextVar
+from contextvars import Context, ContextVar
 from functools import wraps
-from threading import get_ident
+from threading import current_thread, get_ident
 from typing import Any, Final, Literal, Protocol, cast
+from weakref import ref
 
 from quorate.core.errors import LockLost, Timeout
 
@@ -54,6 +56,7 @@ class Grant:
         cluster: The transport through which it was granted.
         lease: Its lease, or None if the holder is a client of this host.
         now: The monotonic clock of the lease.
+        is_borrowed: Whether an ask has brought it to a turn. Its release then waits for nothing.
     """
 
     def __init__(
@@ -63,8 +66,15 @@ class Grant:
         cluster: GroupIdentity,
         lease: LeaseStatus | None = None,
         now: Callable[[], float] = float,
+        *,
+        is_borrowed: bool = False,
     ) -> None:
         self.claim = claim
+        self.is_borrowed = is_borrowed
+        self.holder: Callable[[], object] | None = None
+        """Returns the task or thread that has taken it with `acquire`, while that exists."""
+        self.is_given_up = False
+        """Whether `release` was called after `acquire`."""
         self.what = what
         self.cluster = cluster
         self.now = now
@@ -78,10 +88,15 @@ class Grant:
         """An item for each write in flight. Unlike a counter, a list is thread-safe."""
         self.calls: list[None] = []
         """Likewise for each `write_in_flight` block that began while the lock was held."""
+        self.asks: list[None] = []
+        """Likewise for each ask whose turn may still depend on the claim."""
+        self.on_asks_ended: Callable[[], object] | None = None
         self._waiters: dict[Callable[[], object], None] = {}
 
     def is_in(self, cluster: GroupIdentity) -> bool:
         """Return whether the lock belongs to the cluster that a transport reaches."""
+        if self.is_borrowed:  # another transport could not tell a release from a loss
+            return cluster is self.cluster
         group_id = self._group_id or self.cluster.group_id()
         return cluster is self.cluster or "" != group_id == cluster.group_id()
 
@@ -109,6 +124,12 @@ class Grant:
         in_flight.pop()
         if self._waiters and not in_flight:
             self.notify()
+
+    def end_ask(self) -> None:
+        """Remove an item from `asks`."""
+        self.asks.pop()
+        if self.on_asks_ended is not None and not self.asks:
+            self.on_asks_ended()
 
     def notify(self) -> None:
         """Have each `wait_while` check its condition."""
@@ -194,6 +215,27 @@ class Fence:
         for grant in self.grants:
             grant.count_off(grant.writes)
 
+    def begin_ask(self, cluster: GroupIdentity) -> Fence | None:
+        """Count an ask to `cluster`. Return the fence to send with it, and then to `end_ask`.
+
+        An ask cannot wait for a release, or later messages would overtake it. It goes without a
+        claim that is being released.
+        """
+        for grant in self.grants:
+            grant.asks.append(None)
+        current = self.current(cluster)
+        grants = current.grants if current else ()
+        sent = tuple(grant for grant in grants if grant.state not in ("releasing", "released"))
+        for grant in self.grants:
+            if grant not in sent:
+                grant.end_ask()
+        return Fence(sent) if sent else None
+
+    def end_ask(self) -> None:
+        """Record that no turn depends on the claims of `begin_ask` any more."""
+        for grant in self.grants:
+            grant.end_ask()
+
     async def wait_released(self, timeout_s: float) -> float:
         """End a write that is `releasing`, and return the seconds left to `begin` it again."""
         self.end()
@@ -217,7 +259,8 @@ class Fence:
     def error(self) -> LockLost:
         """Return the error of a write that this fence has stopped."""
         if self.lost is not None:
-            return LockLost(f"{self.lost.error()}. Nothing was written")
+            hint = "; acquire() fences its task until release()" if self.lost.holder else ""
+            return LockLost(f"{self.lost.error()}. Nothing was written{hint}")
         locks = " or ".join(grant.what for grant in self.grants)
         return LockLost(f"{locks} is lost: {ENDED}. Nothing was written")
 
@@ -230,14 +273,84 @@ def add_grant(grant: Grant) -> None:
     """Fence the further writes of the current context with `grant`, too."""
     fence = current_fence.get()
     outer = () if fence is None else fence.grants
-    current_fence.set(Fence((*(other for other in outer if other.state != "released"), grant)))
+    current_fence.set(Fence((*(other for other in outer if not _is_over(other, grant)), grant)))
+
+
+def _is_over(old: Grant, new: Grant) -> bool:
+    """Return whether a grant was released, or was acquired, lost, and is now being taken again."""
+    if old.state == "lost" and old.holder is not None:
+        return old.what == new.what and old.is_in(new.cluster)
+    return old.state == "released"
 
 
 def remove_grant(grant: Grant) -> None:
     """Undo `add_grant`. Blocks may end in any order."""
-    if (fence := current_fence.get()) is not None:
+    if (fence := current_fence.get()) is not None and grant in fence.grants:
         grants = tuple(other for other in fence.grants if other is not grant)
         current_fence.set(Fence(grants) if grants else None)
+
+
+def _running() -> object:
+    """Return the current task, or else the current thread."""
+    with suppress(RuntimeError):
+        return asyncio.current_task() or current_thread()
+    return current_thread()
+
+
+def begin_hold(grant: Grant) -> None:
+    """Fence the current task or thread with a grant of `acquire`, until `end_hold`."""
+    grant.holder = ref(_running())
+    add_grant(grant)
+
+
+def end_hold(grant: Grant) -> None:
+    """Undo `begin_hold`, from any task, even if the lock is lost.
+
+    That frees the caller and the holder. The tasks that they have started meanwhile stay fenced.
+    """
+    if grant.holder is None:
+        return
+    grant.is_given_up = True
+    remove_grant(grant)
+    holder = grant.holder()
+    if isinstance(holder, asyncio.Task) and holder is not _running() and not holder.done():
+        loop, context = holder.get_loop(), holder.get_context()
+        soon = loop.call_soon if loop is asyncio.get_running_loop() else loop.call_soon_threadsafe
+        with suppress(RuntimeError):  # that loop is closed
+            soon(drop_given_up, cast(object, holder), context=context)
+
+
+def drop_given_up(holder: object = None) -> None:
+    """Remove the grants that `holder`, or else the caller, has acquired and another has released.
+
+    A write in flight keeps its fence, and calls this function when it ends.
+    """
+    fence = current_fence.get()
+    for grant in fence.grants if fence is not None and fence.pinned is None else ():
+        if grant.is_given_up and grant.holder and grant.holder() is (holder or _running()):
+            remove_grant(grant)
+
+
+def drop_holds() -> None:
+    """Remove the grants of `acquire` from a task that goes on to do unrelated work."""
+    fence = current_fence.get()
+    for grant in fence.grants if fence is not None else ():
+        if grant.holder is not None:
+            remove_grant(grant)
+
+
+def adopt_holds(before: Fence | None, context: Context) -> None:
+    """Repeat the `acquire` or `release` of a call that ran in a copy of the current context."""
+    after = context.get(current_fence)
+    if after is before:
+        return
+    old, new = (fence.grants if fence else () for fence in (before, after))
+    for grant in old:
+        if grant.holder is not None and grant not in new:
+            remove_grant(grant)
+    for grant in new:
+        if grant.holder is not None and grant not in old:
+            begin_hold(grant)
 
 
 def batch_key(fence: Fence | None) -> object:
@@ -265,6 +378,7 @@ def _fenced_by(fence: Fence | None) -> Generator[None]:
     finally:
         with suppress(ValueError):  # the coroutine is being closed from another context
             current_fence.reset(token)
+            drop_given_up()
 
 
 def write_in_flight() -> AbstractContextManager[object]:
@@ -289,7 +403,7 @@ class _WriteInFlight:
         self._pinned: tuple[Grant, ...] = ()
         for grant in self._fence.grants:
             grant.calls.append(None)
-            if grant.state == "held":
+            if grant.state == "held" and not grant.is_borrowed:
                 self._pinned += (grant,)
             else:
                 grant.count_off(grant.calls)
@@ -301,6 +415,7 @@ class _WriteInFlight:
             grant.count_off(grant.calls)
         with suppress(ValueError):  # as in `_fenced_by`
             current_fence.reset(self._token)
+            drop_given_up()
 
 
 def unfenced[F: Callable[..., Awaitable[Any]]](method: F) -> F:

@@ -15,12 +15,14 @@ from quorate.core.calls.retry import Backoff, Retry
 from quorate.core.errors import Overloaded, QuorateError
 from quorate.core.group import fingerprints
 from quorate.core.group.transport import TIMEOUT_MAX_S
+from quorate.core.system.fence import Fence
 from quorate.core.telemetry import tracing
 from quorate.core.values.value_checks import writable
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.activation.priority_mailbox import rank_in
 from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
 from quorate.hosts.agents.messaging.cancellation import renewed
+from quorate.hosts.agents.messaging.fenced_asks import begin_ask, follow_ask
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.proxy_types import (
     KNOWN,
@@ -120,6 +122,7 @@ class RemoteCalls:
 
     def __init__(self, transport: RemoteTransport, runs: StartedRuns) -> None:
         link = self._link = transport.link
+        self.cluster = transport
         self._now = transport.clock.monotonic
         self.runs, self.interceptor = runs, proxy_interceptor
         self._retries = AskRetries(
@@ -169,17 +172,23 @@ class RemoteCalls:
         timeout_s = options.get("timeout", self._link.timeout_s)
         # the agent's host may extend the timeout
         lasts = "timeout" not in options or GUARANTEED in options
-        return RemoteAsk(*self._send("agents.ask", call, timeout_s, lasts=lasts), call)
+        fence = begin_ask(self.cluster, options)
+        ask = RemoteAsk(*self._send("agents.ask", call, timeout_s, fence, lasts=lasts), call)
+        if fence:
+            follow_ask(fence, ask)
+        return ask
 
     def ask_pieces(self, *call: *Call) -> RemoteStreamAsk:
         options = call[4] or {}
         wait_s = options.get("timeout", self._link.timeout_s)
         self._queues.send_ahead("", call[0], rank_in(call[4]))
-        sent = self._send("agents.stream", call, wait_s, lasts=True)
+        sent = self._send(
+            "agents.stream", call, wait_s, begin_ask(self.cluster, options), lasts=True
+        )
         return RemoteStreamAsk(*sent, options[STREAM], wait_s)
 
     def _send(
-        self, name: str, call: Call, timeout_s: float, *, lasts: bool
+        self, name: str, call: Call, timeout_s: float, fence: Fence | None = None, *, lasts: bool
     ) -> tuple[PendingCall, Signature | None]:
         target, method, args, kwargs, options = call
         options, known = split_type_info(options, args, kwargs)
@@ -196,6 +205,7 @@ class RemoteCalls:
             exchange.until = math.inf
             self._tell_bytes += (size_bytes := len(body) + MESSAGE_BYTES)
             exchange.over.add_done_callback(lambda _: self._release(size_bytes))
+        exchange.fence = fence.claims if fence else b""
         exchange.what = f"agent {target!r}, {method}"
         exchange.request_id = options.get("request_id", "")
         starting = cast("StartOptions | None", known.starts)

@@ -78,7 +78,7 @@ FINGERPRINTED: Final = ("group.", "jobs.")
 VITAL: Final = ("pulse", "leases.renew")
 """Calls that bypass the limits and the send queue, so that a busy client keeps its leases."""
 FENCED: Final = (
-    *("store.change", "topic.publish", "api."),
+    *("store.change", "topic.publish", "runs.start", "api."),
     *("jobs.put", "jobs.retry", "jobs.cancel", "jobs.purge"),
 )
 """Prefixes of the calls that carry their caller's fence, apart from `group.propose`."""

@@ -12,13 +12,15 @@ from itertools import batched, count
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.calls.retry import Backoff
-from quorate.core.errors import Cancelled, NotCommitted, QuorateError, Refused, UsageError
+from quorate.core.errors import Cancelled, LockLost, NotCommitted, QuorateError, Refused, UsageError
 from quorate.core.group import fingerprints
+from quorate.core.group.borrowed_claims import check_claims
 from quorate.core.group.cluster_time import REPORT_DELAY_MS
 from quorate.core.machine import commands
 from quorate.core.machine.watches import changed_keys
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.system.clock import NO_TIMER, Timer
+from quorate.core.system.fence import Fence, current_fence
 from quorate.core.telemetry.tracing import capture
 from quorate.core.telemetry.usage_warnings import warn_once
 from quorate.core.values import codec
@@ -166,6 +168,8 @@ class LocalRuns(Deliveries):
             min_version = int(((turn and turn.message.options) or {}).get(MIN_VERSION, 0))
         if not key:
             concurrency_keys.check_not_limited(self.method_of(name, method), key_limit_runs)
+        if parent is None and (fence := current_fence.get()):
+            await self._check_fence(fence, id_, timeout)
         id_ = check_id(id_) if id_ else f"{group.rng.getrandbits(80):020x}"
         arguments = encode_call(args, kwargs, method)
         (body,), timeout = await group.large.store(
@@ -219,6 +223,15 @@ class LocalRuns(Deliveries):
         """Return whether a run has failed or was cancelled."""
         run = stored_run(self._group.machine, id_)
         return run is not None and run.status in ("failed", "cancelled")
+
+    async def _check_fence(self, fence: Fence, id_: str, timeout: float | None) -> None:
+        """Raise `LockLost` for the start of a run by a former holder, unless it is a repeat."""
+        group = self._group
+        try:
+            await check_claims(group, fence, "linearizable", timeout)
+        except LockLost:
+            if not id_ or stored_run(await group.read_point("linearizable", timeout), id_) is None:
+                raise
 
     def fingerprint(self, id_: str, body: bytes, caller: bytes) -> bytes:
         """Return the fingerprint of a start with these encoded arguments."""

@@ -17,6 +17,7 @@ from quorate.core.calls.background_calls import until_answered
 from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.errors import RunStarted
 from quorate.core.group.fingerprints import note_error_handling
+from quorate.core.system.fence import refuse_if_lost
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, To
 from quorate.hosts.agents.messaging.options import RESEND_REFUSALS
@@ -316,6 +317,7 @@ class ChildCall(Invocation):
     def _as_child(self, args: Args, probed_id: str = "") -> Child:
         """Describe the call as a child run. `probed_id` is the ID that a probe has reported."""
         to = self._to
+        refuse_if_lost(to.calls.cluster)
         body, known = _checked_body(to, args, self._kwargs)
         method = to.calls.common_name(to.agent, to.method, self._options)
         asked_id = str(self._options.get("request_id", ""))

@@ -27,7 +27,14 @@ from quorate.core.calls.background_calls import (
 )
 from quorate.core.errors import OutcomeUnknown, QuorateError, Stopped, UsageError
 from quorate.core.group.fingerprints import note_error_handling
-from quorate.core.system.fence import Grant, add_grant, current_fence, remove_grant
+from quorate.core.system.fence import (
+    Grant,
+    add_grant,
+    adopt_holds,
+    current_fence,
+    drop_given_up,
+    remove_grant,
+)
 from quorate.core.system.tasks import shield, start_task
 from quorate.hosts.sync.threads import start_loop
 
@@ -101,6 +108,8 @@ class Bridge:
         self.check_thread()
         note_error_handling()
         blocks = [one for one in _blocks.get() if in_blocks and one.bridge is self and one.open]
+        drop_given_up()
+        fence = current_fence.get()
         # A caller that blocks its own loop would keep the commit of earlier turns from ending.
         call = _Call(blocks, begin, copy_context(), may_wait=_get_running_loop() is None)
         self._waiting[call], wait = self._thread.waiter()
@@ -121,6 +130,7 @@ class Bridge:
         if call.outcome is None:
             why = "the client or host was closed" if self.closed else "the operation was cancelled"
             raise OutcomeUnknown(f"{why} while this call waited")
+        adopt_holds(fence, call.context)
         value, error = call.outcome
         if error is not None:
             raise error

@@ -6,16 +6,19 @@ from typing import Any
 
 from quorate.chaos.selftest.mutants.mutant import HOLDING, LiveTest, live_only, mutant
 from quorate.core.coordination import barriers, claims, lease_keeper, leases
+from quorate.core.coordination import locks as lock_handles
 from quorate.core.coordination.guard_and_barrier_rows import Row
 from quorate.core.coordination.guards import guards, ledger, local_quota
 from quorate.core.coordination.lease_validity import LeaseValidity
 from quorate.core.errors import Unavailable
+from quorate.core.group import borrowed_claims
 from quorate.core.machine import locks, machine
 from quorate.core.machine.claim_checks import ClaimChecks
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import Claimant
 from quorate.core.machine.results import is_failed
 from quorate.core.machine.shards import ShardTable
+from quorate.hosts.agents.state import commit
 from quorate.hosts.api import client as interface
 
 EARLY_RATIO = 0.5
@@ -99,6 +102,10 @@ def unfenced_at_once(claim: Any, grant: Any, *args: Any) -> Any:
     return RELEASE_HELD(claim, grant, *args)
 
 
+def does_nothing(*_: object) -> None:
+    """Stands for a step of fencing that is missing."""
+
+
 EXCHANGE = ShardTable.exchange
 
 
@@ -149,6 +156,9 @@ MUTANTS = (
         "fences", "fence-checked-by-sender", (machine, "ClaimChecks", UncheckedClaims), world=CUTS
     ),
     mutant("fences", "fence-ended-early", (claims.Claim, "_release_held", unfenced_at_once)),
+    mutant("fences", "acquire-not-fenced", (lock_handles, "begin_hold", does_nothing)),
+    mutant("fences", "turn-not-fenced", (commit, "borrowed_fence", does_nothing)),
+    mutant("fences", "release-not-recorded", (borrowed_claims, "was_released", does_nothing)),
     mutant("shards", "shard-not-fenced", (machine, "ClaimChecks", UncheckedClaims), world=CUTS),
     mutant("shards", "shard-released-early", (ShardTable, "exchange", released_while_running)),
     mutant("shards", "shards-not-rebalanced", (ShardTable, "exchange", never_rebalanced)),

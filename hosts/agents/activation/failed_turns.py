@@ -11,8 +11,10 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.overload_errors import NOT_STARTED, RAISED_IN
+from quorate.hosts.agents.activation.caller_fence import LEFT_ASKS
 from quorate.hosts.agents.model.activation_protocol import ActivationProtocol
 from quorate.hosts.agents.model.context import AgentContext
+from quorate.hosts.agents.model.message import LEAVES_ASKS
 from quorate.hosts.agents.model.turn import RUNNING, Turn
 from quorate.hosts.agents.state.reads import out_of_reach
 
@@ -60,6 +62,8 @@ def label_error(turn: Turn, error: object) -> object:
     """
     if isinstance(error, Unavailable | AgentNotFound) and not vars(error).pop(NOT_STARTED, False):
         vars(error)[RAISED_IN] = turn.activation.name  # it could pass for a refusal of this call
+    if turn.message.flags & LEAVES_ASKS and isinstance(error, BaseException):
+        vars(error)[LEFT_ASKS] = True
     options = turn.message.options
     if options and GUARANTEED in options and isinstance(error, BaseException):
         vars(error)[_COUNTS] = counts(turn, error)

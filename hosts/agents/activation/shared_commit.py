@@ -17,7 +17,7 @@ from quorate.hosts.agents.activation.flood import BusyAgent, FloodDetector
 from quorate.hosts.agents.activation.outbox import Outbox, OutboxOwner
 from quorate.hosts.agents.model.envelope import error_of, error_parts
 from quorate.hosts.agents.model.generators import STREAM
-from quorate.hosts.agents.model.message import BEHIND, FOLLOWS, Message
+from quorate.hosts.agents.model.message import BEHIND, FENCE, FOLLOWS, Message
 from quorate.hosts.agents.model.turn import ENDED, HELD, RETURNED, Turn
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.commit import SHARED_WRITES_MAX
@@ -92,7 +92,7 @@ class CommitSharing:
         options = message.options or {}
         is_repeat = self.pending and options.get("request_id", "") in self.pending.request_ids
         is_special = STREAM in options or RESENT in options or FOLLOWS in options
-        return not (is_repeat or is_special or self._owner.degraded)
+        return not (is_repeat or is_special or FENCE in options or self._owner.degraded)
 
     def expects_more(self, turn: Turn) -> bool:
         """Return whether a turn handles a stored tell that another is likely to follow soon."""

@@ -14,12 +14,15 @@ from typing import Any, cast
 from quorate.core.calls.background_calls import call_context
 from quorate.core.errors import OutcomeUnknown
 from quorate.core.group import fingerprints
+from quorate.core.group.borrowed_claims import borrowed_fence, check_claims
 from quorate.core.machine.request_ids import is_repeat
+from quorate.core.system.fence import drop_holds
 from quorate.core.system.tasks import start_task
 from quorate.core.telemetry.tracing import CARRIED, in_use
 from quorate.core.telemetry.usage_warnings import warn_once
 from quorate.core.values.value_checks import is_simple
 from quorate.hosts.agents.activation.activation import COMMIT_TIMEOUT_S, OVER, Activation
+from quorate.hosts.agents.activation.caller_fence import borrowing
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT, label_error
 from quorate.hosts.agents.activation.mailbox import ticket_of
 from quorate.hosts.agents.activation.method_attempt import MethodAttempt
@@ -30,6 +33,7 @@ from quorate.hosts.agents.model.envelope import DecodedArgs, decode_call, isolat
 from quorate.hosts.agents.model.lifecycle import Status
 from quorate.hosts.agents.model.log_context import belong_to, working
 from quorate.hosts.agents.model.message import (
+    FENCE,
     HAS_EFFECT,
     IMPLICIT,
     IS_REPEAT,
@@ -137,6 +141,7 @@ def _close_exclusive(activation: Activation, turn: Turn, ok: bool, value: object
     activation.turn = None
     host.running.pop(activation, None)
     current_turn.set(None)
+    drop_holds()
     now = activation.last_active = host.now()
     activation.turns += 1
     activation.busy_s += now - turn.started_at
@@ -246,6 +251,9 @@ async def _run_guarded(
     if RESENT in options and not (activation.anonymous or activation.degraded):
         async with activation.host.crashes.around_turn(turn, str(options[RESENT])):
             return await _run_traced(activation, turn, message, method, options)
+    if FENCE in options:
+        with borrowing(activation.group, message, options[FENCE]):
+            return await _run_traced(activation, turn, message, method, options)
     return await _run_traced(activation, turn, message, method, options)
 
 
@@ -315,6 +323,9 @@ async def run_method(
                 first = await activation.state.once().find(retry_id, message, names, until)
             if first is not None:
                 return first.value
+        # The start of a run checks the claims itself, because only it can recognise a repeat.
+        if FENCE in message.options and not (method and method.durable):
+            await check_claims(activation.group, borrowed_fence(), "local", COMMIT_TIMEOUT_S)
 
     if method is None:
         assert message.work is not None

@@ -17,6 +17,7 @@ from quorate.core.calls.background_calls import BackgroundWork, call_context, re
 from quorate.core.calls.retry import OutcomeTracker, Retry
 from quorate.core.errors import Cancelled, OutcomeUnknown, Overloaded, Unavailable
 from quorate.core.overload_errors import RAISED_IN
+from quorate.core.system.fence import current_fence, fenced_by
 from quorate.core.system.tasks import resolve, settle, start_task
 from quorate.core.values.value_checks import are_simple
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, was_attempt
@@ -254,6 +255,7 @@ class AskRetries:
             with suppress(Overloaded):  # the next attempt may find room
                 call.sent = self._ask(target, method, args, kwargs, sent)
         first = call.sent
+        fence = current_fence.get()
         # The caller may change its arguments before they are sent again.
         body = encode_call(args, kwargs, method) if kwargs or not are_simple(args) else None
 
@@ -270,7 +272,8 @@ class AskRetries:
                         is_patient = PATIENT in sent and not call.outcome.may_be_applied
                         again = with_timeout(sent, None if is_patient else left_s, work)
                     arguments = (args, kwargs) if body is None else decode_call(body)
-                    present = self._ask(target, method, *arguments, again)
+                    with fenced_by(fence):
+                        present = self._ask(target, method, *arguments, again)
                     call.sent = present
                 assert present.future is not None
                 return await present.future

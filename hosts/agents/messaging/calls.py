@@ -24,6 +24,7 @@ from quorate.core.errors import (
 )
 from quorate.core.structures.dicts import drop_oldest, totals
 from quorate.core.structures.histogram import Histogram
+from quorate.core.system.fence import current_fence
 from quorate.core.system.tasks import retrieve_error
 from quorate.core.telemetry.tracing import along, in_use
 from quorate.hosts.agents.activation.activation import Activation, activation_of
@@ -37,6 +38,7 @@ from quorate.hosts.agents.messaging.ask_retry import (
 )
 from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.cancellation import CallCanceller, end_asks
+from quorate.hosts.agents.messaging.fenced_asks import begin_ask, follow_ask
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
 from quorate.hosts.agents.messaging.local_methods import LocalMethods
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
@@ -45,7 +47,7 @@ from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.agents.model import envelope as wire
 from quorate.hosts.agents.model.lifecycle import BINDING
-from quorate.hosts.agents.model.message import HELD, PATIENT, TELL_KEPT_S, Sender
+from quorate.hosts.agents.model.message import FENCE, HELD, PATIENT, TELL_KEPT_S, Sender
 from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.state.deduplication import ReleaseAt, on_release, release_name
 
@@ -77,7 +79,7 @@ class Calls:
         interceptor: Interceptor,
     ) -> None:
         """`stand_in(record)` returns the host that answers for an agent without a majority."""
-        group = self._group = context.group
+        group = self._group = self.cluster = context.group
         self.now: Callable[[], float] = group.clock.monotonic
         self._loop = context.loop
         self.own_loop = group.own_loop
@@ -150,12 +152,16 @@ class Calls:
         future = self.own_loop.create_future()
         if self.asks >= self.asks_max:
             raise self._too_many(target, method)
+        if fence := current_fence.get() and begin_ask(self._group, options):
+            options = {**(options or {}), FENCE: fence.claims}
         message = self._make("ask", target, method, args, kwargs, options)
         if sender is not None:
             message.sender = sender
             message.is_queued_tell = True
         self.asks += 1
         message.future = future
+        if fence:
+            follow_ask(fence, message)
         timeout_s = self._timeout_s
         if options or self._classes.slow:
             explicit_s = options.get("timeout") if options else None
@@ -203,6 +209,8 @@ class Calls:
         if self.asks >= self.asks_max:
             raise self._too_many(target, method)
         method = self._methods.check(target, method, args, kwargs, options)
+        if fence := begin_ask(self._group, options):  # a stream never counts as finished
+            options = {**options, FENCE: fence.claims}
         message = self._make("ask", target, method, args, kwargs, options, StreamAsk)
         if message.known is not None:
             message.signature = message.known.signature

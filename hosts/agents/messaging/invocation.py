@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from quorate.core.calls.background_calls import BackgroundWork, call_context, resend
 from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.errors import RunStarted, UsageError
-from quorate.core.system.fence import current_fence, unfenced
+from quorate.core.system.fence import current_fence, fenced_by, unfenced
 from quorate.hosts.agents.messaging.ask_retry import is_repeated, through_failovers, with_timeout
 from quorate.hosts.agents.messaging.proxy_types import Args, Named
 from quorate.hosts.agents.messaging.streams import Stream
@@ -130,10 +130,12 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         if type(work) is not BackgroundWork or (options and is_repeated(options)):
             return self._ask_once(args, options)  # `AskRetries` resends repeated asks
 
-        def attempt(timeout: float | None) -> Awaitable[Any]:
-            return self._ask_once(args, with_timeout(options, timeout, work))
+        async def attempt(timeout: float | None) -> Any:
+            with fenced_by(fence):
+                return await self._ask_once(args, with_timeout(options, timeout, work))
 
-        send = resend if current_fence.get() is None else unfenced(resend)
+        fence = current_fence.get()
+        send = resend if fence is None else unfenced(resend)  # a release waits for no ask
         return send(attempt, timeout=(options or {}).get("timeout"))
 
     async def _ask_once(self, args: Args, options: Named | None) -> Any:

@@ -9,6 +9,7 @@ from quorate.consistency.guarantees.levels import PlainLevel
 from quorate.core.calls.background_calls import call_context
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.group.fingerprints import current_attempt
+from quorate.core.system.fence import refuse_if_lost
 from quorate.core.values.typed.results import ANSWER
 from quorate.hosts.agents.messaging.invocation import Invocation, To, deadline_in, with_time_left
 from quorate.hosts.agents.messaging.options import RESEND_REFUSALS, with_options
@@ -121,6 +122,7 @@ class Tells(_Names):
         cls = self._cls
 
         def send(*args: Any, **kwargs: Any) -> None:
+            refuse_if_lost(calls.cluster)
             if current_attempt.get() or calls.interceptor.is_in_run():
                 to = To(calls, name, method, options)
                 if calls.interceptor.tell_once(to, args, kwargs, durable=_is_durable(to, cls)):

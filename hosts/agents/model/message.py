@@ -30,6 +30,10 @@ DEGRADED: Final = True
 HAS_EFFECT: Final = 2
 IS_REPEAT: Final = 4
 """The flags of a reply. Only an ask with an `OWNER` gets the last two, so others see a bool."""
+LEAVES_ASKS: Final = 16
+"""The flag of a reply whose turn has passed its caller's `FENCE` on to asks that are unfinished."""
+FENCE: Final = "fence"
+"""The option of an ask whose sender holds locks. It has their claims (`core/system/fence.py`)."""
 HELD: Final = "held"
 """The option of a tell that waited for a shared commit. It may exceed `mailbox_messages_max`,
 because it arrives in a burst that its sender did not cause."""

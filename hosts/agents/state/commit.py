@@ -35,6 +35,7 @@ from quorate.core.errors import (
     Unavailable,
 )
 from quorate.core.group.agent_commands import CommitResult
+from quorate.core.group.borrowed_claims import borrowed_fence
 from quorate.core.machine.agents.agent_commands import Mark, Write
 from quorate.core.machine.write_batch import AGENT_MESSAGES, STEPS
 from quorate.core.structures.dicts import drop_oldest
@@ -259,7 +260,13 @@ class Committer:
         progress.strong_views = None
         try:
             done = await progress.bindings.commit(
-                holder.name, holder.epoch, writes, marks, timeout=left_s, uploads=buffer.uploads
+                holder.name,
+                holder.epoch,
+                writes,
+                marks,
+                timeout=left_s,
+                uploads=buffer.uploads,
+                fence=borrowed_fence(),
             )
         except (QuorateError, asyncio.CancelledError) as error:
             if getattr(error, "outcome", "unknown") != "not_applied":

@@ -29,7 +29,11 @@ KNOWN = {
     "shards": "two owners",
 }
 """A fragment of the finding."""
-OTHER_FINDINGS = {"shard-not-fenced": "former owner", "shards-not-rebalanced": "spread unevenly"}
+OTHER_FINDINGS = {
+    "shard-not-fenced": "former owner",
+    "shards-not-rebalanced": "spread unevenly",
+    "release-not-recorded": "despite a clean release",
+}
 FIRST_SEEDS = {
     "limit-spent-in-a-cut": 8,
     "slice-not-confirmed": 3,

@@ -220,7 +220,7 @@ async def held_is_a_condition(one, host):
     deafen(one)
     lock = one.lock("l", ttl=60)
     assert not await holds(lock.held)
-    await lock.acquire()
+    await asyncio.create_task(lock.acquire())  # so that it does not fence this task
     assert await holds(lock.held) and not await holds(~lock.held)
     await revoke(host)
     assert not lock.lost and not await holds(lock.held) and await holds(~lock.held)

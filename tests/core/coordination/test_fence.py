@@ -237,17 +237,13 @@ HOSTS = []
 
 
 async def test_an_agent_inherits_no_fence_and_its_commit_has_none():
-    async def use_agent():
-        writer = await host.agents.start(Writer, "writer")
-        await writer.write("turn")
-        await writer.run("step")
-        return writer
-
     async with hosts() as cluster:
         HOSTS[:] = [host := cluster.hosts["a"]]
         host.agents.register(Writer)
         context = await lost_context(host, host)
-        writer = await asyncio.create_task(use_agent(), context=context)
+        writer = await asyncio.create_task(host.agents.start(Writer, "writer"), context=context)
+        await writer.write("turn")
+        await writer.run("step")
         assert await host.kv.get_many(["turn", "step"]) == {"turn": 1, "step": 1}
         await writer.defer()
         assert await writer.read() == 1

@@ -6,12 +6,13 @@ import pytest
 
 import quorate
 from tests.core.coordination import fence_support
+from tests.hosts import fenced_holders
 from tests.hosts.client.cluster_support import PATIENT, Line, connected, hosts, scenario, until
 
 pytestmark = pytest.mark.processes
 
 
-@pytest.mark.parametrize("exercise", fence_support.SCENARIOS)
+@pytest.mark.parametrize("exercise", [*fence_support.SCENARIOS, *fenced_holders.SCENARIOS])
 @scenario
 async def test_through_a_client(exercise) -> None:
     async with connected() as (host, client):

@@ -49,3 +49,24 @@ def test_a_revoked_lock_stays_taken_until_the_body_has_ended(one, host):
     with host.lock("l"):
         context = copy_context()
     context.run(one.kv.put, "after the release", 1)
+
+
+@pytest.mark.parametrize("is_handed_on", [False, True])
+def test_acquire_fences_its_thread_until_the_release(one, host, monkeypatch, is_handed_on):
+    monkeypatch.setattr(unwrap(one)[1].leases, "on_gone", lambda leases: None)
+    lock = one.lock("l", ttl=60)
+    lock.acquire()
+    one.kv.put("acquired", 1)
+    Context().run(revoke, host)
+    with pytest.raises(LockLost):
+        one.kv.put("acquired", 2)
+    with pytest.raises(LockLost):
+        one.agents.get("anyone").tell.put(2)
+    context = copy_context()
+    with ThreadPoolExecutor(1) as pool:
+        with pytest.raises(LockLost):
+            pool.submit(lock.release).result() if is_handed_on else lock.release()
+        outliving = pool.submit(context.run, one.kv.put, "acquired", 3)
+        assert isinstance(outliving.exception(), LockLost)
+    assert one.kv.get("acquired") == 1
+    assert one.kv.delete("acquired").deleted

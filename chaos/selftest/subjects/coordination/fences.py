@@ -1,26 +1,32 @@
-"""The subject `fences`: tasks write inside locks and campaigns, and some outlive their block."""
+"""The subject `fences`: holders write and ask an agent, and some of their tasks outlive them."""
 
 import asyncio
-from contextlib import suppress
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager, suppress
 from contextvars import Context
 from typing import Any, NamedTuple
 
+import quorate
 from quorate.chaos.selftest.subjects.coordination.subject import RepeatedCallSubject
 from quorate.chaos.virtual.faults import KINDS
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.world import World
+from quorate.core.coordination.locks import Lock
 from quorate.core.errors import LockLost, QuorateError
 from quorate.core.machine import commands
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import LockRecord
 from quorate.core.machine.write_batch import STORE_PREFIX, TOPICS
+from quorate.core.system.fence import Grant, current_fence
+from quorate.hosts.agents.state.keys import NAMESPACE
 from quorate.hosts.node.host import Host
 from quorate.hosts.topics import rows
 
 NAME = "fenced"
 """The namespace, store, queue and topic of the writes."""
 LOCKS = ("lock", "election")
-WRITE_KINDS = ("put", "update", "store", "job", "publish")
+ASKS = ("turn", "turn's put")
+WRITE_KINDS = ("put", "update", "store", "job", "publish", *ASKS)
 WRITE_S = 8.0
 """Longer than a lease, so that a write which a fault has delayed arrives after the loss."""
 
@@ -33,10 +39,30 @@ class Write(NamedTuple):
     token: int
 
 
+class Scribe(quorate.Agent):
+    """Writes for a holder after a while, so that the lock may end during the turn."""
+
+    async def write(self, key: str, is_state: bool, after_s: float) -> None:
+        await asyncio.sleep(after_s)
+        keys = self.state if is_state else quorate.host_of(self).kv.namespace(NAME)
+        await keys.put(key, 1)
+
+
+@asynccontextmanager
+async def acquired(lock: Lock) -> AsyncGenerator[None]:
+    """Hold a lock with `acquire` and `release`."""
+    await lock.acquire()
+    try:
+        yield
+    finally:
+        await lock.release()
+
+
 class FencesSubject(RepeatedCallSubject):
     """Checks that no write is applied after the next grant of its lock, or if it was refused.
 
-    A write that begins after its block has ended is exempt, unless the lock had been revoked.
+    A write that begins after its block has ended is exempt, unless the lock had been revoked. So
+    is the turn of an ask whose holder reached its release. A clean release refuses nothing.
 
     A token is the revision of its grant, and every write stores its revision under its own key.
     """
@@ -51,7 +77,13 @@ class FencesSubject(RepeatedCallSubject):
         self._refused: set[str] = set()
         self._late: set[str] = set()
         self._revoked: set[int] = set()
+        self._finished: set[int] = set()
+        """The tokens of the holders that reached their release without knowing of a loss."""
+        self._grants: dict[int, Grant] = {}
         self._tasks: list[asyncio.Task[None]] = []
+
+    def settings(self) -> dict[str, Any]:
+        return {**super().settings(), "agents": [f"{__name__}:{Scribe.__name__}"]}
 
     async def _call(self, host: Host, caller: str) -> None:
         rng, lock = self._rng, self._rng.choice(LOCKS)
@@ -59,9 +91,11 @@ class FencesSubject(RepeatedCallSubject):
         campaign = host.election(NAME).campaign
         claim: Any = host.lock(NAME, **options) if lock == "lock" else campaign(**options)
         ended = asyncio.Event()
-        async with claim:
+        async with acquired(claim) if lock == "lock" and rng.random() < 0.5 else claim:
             token = claim.token if lock == "lock" else claim.term
             self._tokens[lock].append(token)
+            if (fence := current_fence.get()) is not None:
+                self._grants[token] = fence.grants[-1]
             try:
                 for _ in range(rng.randint(1, 4)):
                     write = Write(rng.choice(WRITE_KINDS), lock, token)
@@ -71,6 +105,8 @@ class FencesSubject(RepeatedCallSubject):
                     await self._revoke(host, lock, token)
             finally:
                 ended.set()
+                if not claim.lost:
+                    self._finished.add(token)
 
     async def _revoke(self, host: Host, lock: str, token: int) -> None:
         """Revoke the lease of a grant through any host, so that its holder may hear of it late."""
@@ -110,6 +146,9 @@ class FencesSubject(RepeatedCallSubject):
                 await host.kv.namespace(NAME).update(key, lambda _: 1, **options)
             elif write.kind == "store":
                 await host.store(NAME).put(key, 1, **options)
+            elif write.kind in ASKS:
+                scribe = host.agents.get(Scribe, NAME).options(**options)
+                await scribe.write(key, write.kind == "turn", self._rng.choice((0, 0.01, 0.1)))
             elif write.kind == "job":
                 await host.queue(NAME).put(1, request_id=key, **options)
             else:
@@ -124,6 +163,9 @@ class FencesSubject(RepeatedCallSubject):
         state: Machine = max(states, key=lambda machine: machine.revision)
         records = [*state.kv_rows("", NAME), *state.kv_rows("", STORE_PREFIX + NAME)]
         revisions = {record.key: record.create_revision for record in records}
+        for record in state.kv_rows("", NAMESPACE):
+            if (key := record.key.partition("/")[2]) in self._writes:
+                revisions[key] = record.create_revision
         for record in state.kv_rows(rows.key_of(rows.MESSAGE, NAME, ""), TOPICS):
             stored = rows.read_stored(record.value)
             subjects = stored.subjects if isinstance(stored, rows.Pack) else [stored.subject]
@@ -136,10 +178,17 @@ class FencesSubject(RepeatedCallSubject):
         for key, revision in self._revisions().items():
             write = self._writes[key]
             is_fenced = key not in self._late or write.token in self._revoked
+            if write.kind in ASKS:  # a release does not wait for its turn
+                is_released = write.token in self._finished - self._revoked
+                is_fenced = key not in self._late and not is_released
             if is_fenced and any(write.token < t <= revision for t in self._tokens[write.lock]):
                 findings.append(f"{write} of a lost lock was applied at revision {revision}")
             if key in self._refused:
                 findings.append(f"{write} raised LockLost, but was applied")
+        for key in sorted(self._refused):
+            grant = self._grants.get(self._writes[key].token)
+            if grant is not None and grant.state == "released":
+                findings.append(f"{self._writes[key]} was refused despite a clean release")
         return findings
 
     def counts(self) -> dict[str, int]:
