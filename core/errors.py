@@ -207,7 +207,7 @@ class StillHeld(Held):
 
 
 class LockLost(Refused):
-    """A lock or leadership was lost, so its block was cancelled or its write was refused."""
+    """A lock or leadership was lost, so its block was cancelled or its call was refused."""
 
 
 class AgentLost(Refused):

@@ -11,7 +11,6 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
 from types import TracebackType
@@ -34,6 +33,7 @@ from quorate.core.errors import (
     Timeout,
 )
 from quorate.core.group.borrowed_claims import is_clean, release_key
+from quorate.core.group.fingerprints import check_claim
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.wait_queue import ClaimId, Kind
 from quorate.core.machine import argument_checks, commands, locks, results
@@ -61,8 +61,6 @@ BACKOFF_MAX_S = 1.0
 UNCONFIRMED = "the cluster has not confirmed its release"
 FAILOVER = Retry(on=OutcomeUnknown)
 """Repeats a step of taking a claim whose answer was lost, as with the host of a client."""
-on_claim = ContextVar[Callable[[str], None] | None]("quorate_on_claim", default=None)
-"""Is told of each claim that is attempted in its context, such as "lock 'database'"."""
 
 
 @dataclass(slots=True)
@@ -249,8 +247,7 @@ class Claim:
             raise RuntimeError(
                 f"this {self.kind} object is in use; create a new one for each holder"
             )
-        if (observer := on_claim.get()) is not None:
-            observer(f"{self.kind} {self.name!r}")
+        check_claim(f"{self.kind} {self.name!r}")
         chance = self._group.rng.randbytes(locks.CHANCE_BYTES)
         self._owner = locks.owner_of(chance, self._slots, self._group.clock.wall(), self._holder)
         self._taking = True

@@ -72,6 +72,7 @@ class Lock(Claim):
             Held: The lock has `wait=False`, and another caller holds it.
             LeaseExpired: The lease ended while the caller was waiting.
             Unavailable: The cluster did not answer in time.
+            UsageError: The caller is the body of a run.
             RuntimeError: This `Lock` object is already held or being acquired.
         """
         await self._hold()

@@ -76,6 +76,9 @@ class Attempt:
         """See `read_listing`."""
         return read()
 
+    def check_claim(self, what: str) -> None:
+        """Raise if this work may not take a lock or a leadership, such as "lock 'database'"."""
+
 
 current_attempt: Final = ContextVar[Attempt | None]("quorate_attempt", default=None)
 
@@ -93,6 +96,12 @@ def note_error_handling() -> None:
     attempt = current_attempt.get()
     if attempt is not None and asyncio._get_running_loop() is None:  # pyright: ignore[reportPrivateUsage]
         attempt.thread_handles_error = sys.exception() is not None
+
+
+def check_claim(what: str) -> None:
+    """Raise `UsageError` if the running code may not take a lock or a leadership."""
+    if (attempt := current_attempt.get()) is not None:
+        attempt.check_claim(what)
 
 
 def caller() -> bytes:

@@ -29,6 +29,7 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
+from quorate.core.group.fingerprints import check_claim
 from quorate.core.machine import commands, locks, results
 from quorate.core.machine.claim_checks import encode_claim
 from quorate.core.machine.shards import OTHER_COUNT, members_key
@@ -80,6 +81,7 @@ async def run_shards(
     retry: Retry | int | None,
 ) -> None:
     """Be a member of a group until cancelled. Without a `count`, the group is a singleton."""
+    check_claim(f"{'singleton' if count is None else 'shards'} {name!r}")
     args = () if count is None else (0,)
     commands.validate(commands.shards_exchange(name, 1 if count is None else count, 1))
     try:

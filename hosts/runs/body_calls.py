@@ -53,18 +53,28 @@ class BodyCalls(IdempotentAttempt):
     """One execution of a body."""
 
     def __init__(
-        self, scope: BodyScope, group: GroupTransport | None, owner: str, retry_id: str
+        self,
+        scope: BodyScope,
+        group: GroupTransport | None,
+        owner: str,
+        retry_id: str,
+        refuse_claim: Callable[[str], None],
     ) -> None:
         super().__init__(owner, "")
         self.scope = scope
         self._group = group
         self._retry_id = retry_id
+        self._refuse_claim = refuse_claim
         self._reads: dict[tuple[str, str], dict[str, StepRow]] = defaultdict(dict)
         """The reads that are not recorded yet, by the namespace or store and the key."""
         self._reads_bytes = 0
 
     def is_current(self) -> bool:
         return current_scope() is self.scope
+
+    def check_claim(self, what: str) -> None:
+        if self.is_current():
+            self._refuse_claim(what)
 
     def leaves_to_turn(self) -> bool:
         return False

@@ -466,9 +466,8 @@ class RunExecution:
         idle_s *= max(1.0, self._replayed_rows / CHEAP_REPLAY_ROWS)
         if self._body is None or self._now() - self._body.sequencer.moved_at < idle_s:
             return None
-        # Unloading would lose these results, or release the lock.
-        needs_memory = self._work.unstored_results or self._body.has_claim
-        return None if needs_memory else self.waits_until_ms()
+        # Unloading would lose these results.
+        return None if self._work.unstored_results else self.waits_until_ms()
 
     def _stop(self) -> None:
         if self._executor is not None:

@@ -48,6 +48,7 @@ WARNING: Final = "~warning"
 The names of the run's other warnings start with it.
 """
 LOCK_WARNING: Final = "~warning lock"
+"""Only in the journals of 0.5.0, whose bodies could take a cluster lock."""
 STEP_WARNING: Final = "~warning step "
 """Says that a step may have had an effect that no undo takes back: see `doubtful_steps.py`."""
 ATTEMPT: Final = "~attempt "

@@ -100,10 +100,9 @@ async def interrupted_step_not_reported(*_: Any) -> None:
     """Nothing says that a cancelled step may have had an effect."""
 
 
-@_replaces(RunExecution, "rests_until", "lock-holder-unloaded", "locks")
-def lock_holder_unloaded(_: Bug, running: RunExecution, _idle_s: float) -> int | None:
-    """A run is unloaded inside the block of a lock."""
-    return running.waits_until_ms()
+@_replaces(Body, "_refuse_claim", "lock-not-refused", "locks")
+def lock_not_refused(*_: object) -> None:
+    """A body takes a cluster lock."""
 
 
 @_replaces(Journal, "request_id", "same-key-after-undo", "keys")

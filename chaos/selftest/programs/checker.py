@@ -27,7 +27,7 @@ PROMISES = {
     "warnings": "changed arguments of a step cause one warning, and nothing else does",
     "undo": "a finished step is undone once, last first, if and only if the run does not succeed",
     "doubts": "the effect of a step with an undo is undone or reported, and no report is false",
-    "locks": "a run that has asked for a cluster lock stays in memory, and gets one warning",
+    "locks": "a body that asks for a cluster lock gets a UsageError",
     "keys": "an idempotency key is stable across attempts, and new after an undo",
     "children": "a child starts once, and is cancelled and retried with its parent unless detached",
     "calls": "an `exactly_once` call, `run.send` or `host.runs.start` takes effect once",
@@ -72,7 +72,6 @@ def check(history: History, faults: Sequence[Fault]) -> list[Violation]:
         ("undo", _undo_order(history)),
         ("doubts", _unreported_effects(history)),
         ("doubts", _false_reports(history, faults)),
-        ("locks", _locks(history, faults)),
         ("keys", _keys(history)),
         ("children", _children(history)),
         ("calls", _calls(history)),
@@ -180,19 +179,6 @@ def _warnings(history: History) -> Iterator[str]:
     is_random = any(step.random_argument for step in history.steps.values())
     if history.warnings > history.program.rounds * is_random:
         yield f"changed arguments were reported {history.warnings} times"
-
-
-def _locks(history: History, faults: Sequence[Fault]) -> Iterator[str]:
-    for one, following in pairwise(history.executions):
-        has_left = one.has_lock and not one.outcome and one.era == following.era
-        if has_left and not _disturbed(faults, one.began_at, following.began_at):
-            yield f"#{one.number} had asked for a lock, but left memory without a fault"
-    if history.lock_warnings > history.program.rounds:
-        yield f"the lock was reported {history.lock_warnings} times"
-    for ending in history.endings:
-        has_lock = history.executions[-1].has_lock if ending.status == "done" else False
-        if has_lock and "key=" not in ending.warning:
-            yield "the run's warning does not name its lock"
 
 
 def _drained(history: History, execution: Execution) -> bool:

@@ -111,8 +111,8 @@ class _Generator:
         rng = self._rng
         body = tuple(self._node(0, io=True) for _ in range(rng.randint(2, 4)))
         if self._adds("cluster-locks", 0.6):
-            start, end = sorted(self._added_rng.sample(range(len(body) + 1), 2))
-            body = (*body[:start], RealIo("lock", "lock", body[start:end]), *body[end:])
+            at = min(self._added_rng.sample(range(len(body) + 1), 2))
+            body = (*body[:at], RealIo("lock", "lock"), *body[at:])
         if self._uses("swallow-cancel") and self._uses("cancel"):
             body = (Try(self._label("try"), "except_cancelled", body[:-1], ()), body[-1])
         if self._uses("failures", 0.3):

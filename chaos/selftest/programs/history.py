@@ -47,8 +47,6 @@ class Execution:
     """The class name of the error that it raised."""
     ended_at: float = 0.0
     saw_cancel: bool = False
-    has_lock: bool = False
-    """Whether it has asked for a cluster lock."""
 
 
 @dataclass(slots=True)
@@ -159,7 +157,6 @@ class History:
         self.undo_repaired = False
         self.warnings = 0
         """How often the log has reported changed arguments."""
-        self.lock_warnings = 0
         self.endings: list[Ending] = []
         self.violations: list[Violation] = []
         """Those that are evident when they happen. The checker finds the others."""

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import AsyncExitStack, suppress
+from contextlib import suppress
 from math import inf
 from typing import Any, ClassVar
 
@@ -125,7 +125,7 @@ class Interpreter(Recorder):
                     timeout_s -= self._waited_s(label)
                 await self._receive(task, label, name, timeout_s)
             case RealIo(kind="lock"):
-                await self._locked(task, node)
+                await self._ask_for_lock()
             case RealIo():
                 with self._waiting(task, node.label, inf, is_io=True):
                     await self._real_io(node)
@@ -186,20 +186,13 @@ class Interpreter(Recorder):
         wait = self._history.waits.get((0, self._execution.round, label))
         return self._history.now - wait.begun_at[0] if wait else 0.0
 
-    async def _locked(self, task: Task, node: RealIo) -> None:
-        # No fault may change what the body does. So the lease outlasts every fault, and no
-        # execution waits for the lock of one that has crashed.
-        execution = self._execution
-        name = f"lock-{self._history.program.seed}-{execution.number}"
-        execution.has_lock = not execution.closed
-        stack = AsyncExitStack()
-        with self._waiting(task, "lock", inf, is_io=True), suppress(Unavailable):
-            await stack.enter_async_context(execution.machine.live_host.lock(name, ttl=DAY_S))
-        try:
-            await self._block(task, node.body)
-        finally:
-            with self._waiting(task, "unlock", inf, is_io=True):
-                await stack.aclose()
+    async def _ask_for_lock(self) -> None:
+        if self._execution.closed:
+            return
+        lock = self._execution.machine.live_host.lock(f"lock-{self._history.program.seed}")
+        with suppress(quorate.UsageError):
+            await lock.acquire()
+            self._history.violated("locks", "the body has taken a cluster lock")
 
     def _ask_for(self, name: str, label: str) -> None:
         if not self._execution.closed:

@@ -78,7 +78,7 @@ def _node(node: Node) -> list[str]:
             )
             return [f"await receive({name!r}{timeout})  # {label}"]
         case RealIo(kind="lock"):
-            return ["async with host.lock():", *_block(node.body)]
+            return ["with suppress(UsageError): await host.lock().acquire()"]
         case RealIo(label, kind):
             return [f"await real_io({kind!r})  # {label}"]
         case Patch(label, old, new, since):

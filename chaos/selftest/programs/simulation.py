@@ -243,7 +243,6 @@ class _Simulation:
         if logged and (history := self._history_in(text)) is not None:
             history.note(f"log: {text}")
             history.warnings += "other arguments" in text
-            history.lock_warnings += "does not survive" in text
             if "suspended" in text:
                 history.violated("unchanged", text)
 

@@ -77,11 +77,10 @@ class Receive:
 class RealIo:
     """I/O outside any step, which takes a different time in each execution. A `gate` is an event of
     the application, which is set after a long time and awaited under a timeout of a day. A `lock`
-    is a cluster lock, which is held around `body`."""
+    is an attempt to take a cluster lock, which is refused."""
 
     label: str
     kind: Literal["state", "socket", "gate", "lock"]
-    body: Block = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,7 +186,7 @@ def walk(block: Block) -> Iterator[Node]:
                 yield from (node.old, node.new)
             case Try():
                 yield from walk(node.body + node.handler)
-            case Deadline() | RealIo():
+            case Deadline():
                 yield from walk(node.body)
             case Parallel():
                 for branch in node.branches:

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 from zlib import crc32
 
 from quorate.core.calls.retry import group_members
-from quorate.core.coordination.claims import on_claim
 from quorate.core.errors import AgentError, LimitExceeded, Timeout, Unavailable, UsageError
 from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.overload_errors import BreakerTimeout, OverloadTimeout
@@ -22,7 +21,7 @@ from quorate.core.values import codec, typed
 from quorate.core.values.typed.results import answer_reader
 from quorate.core.values.typed.type_hints import call_signature
 from quorate.hosts.agents.model.durable import answer_methods, is_proxy_method
-from quorate.hosts.agents.model.envelope import decode_call, encode_call, error_of
+from quorate.hosts.agents.model.envelope import UNDO_WAITS, decode_call, encode_call, error_of
 from quorate.hosts.runs.body_calls import BodyCalls
 from quorate.hosts.runs.call_scopes import BodyScope
 from quorate.hosts.runs.old_runs import skips_needless_timers
@@ -117,11 +116,8 @@ class Body:
         """The steps with an `undo` that the body has asked for."""
         self.cancelled_steps: list[str] = []
         """Those of them for which it has stopped waiting."""
-        self.has_claim = False
-        """Whether the body has asked for a cluster lock or a leadership."""
         self.mistakes_fail = False
         """Whether `MISTAKES` in new work fail the run. Otherwise they suspend it."""
-        self._has_lock_warning = LOCK_WARNING in rows
         self._cls = cls
         self._run = run
         self._load = load
@@ -154,7 +150,9 @@ class Body:
     def record_plain_calls(self, group: GroupTransport | None) -> None:
         """Call this before `start`. A dry run has no group."""
         run = self._run
-        self._plain_calls = BodyCalls(self.calls, group, run.owner(self.id), run.retry_id)
+        self._plain_calls = BodyCalls(
+            self.calls, group, run.owner(self.id), run.retry_id, self._refuse_claim
+        )
 
     def start(self, agent: object, around: AbstractContextManager[None]) -> asyncio.Future[Outcome]:
         """Start the method on `agent`, inside `around`, and return its outcome."""
@@ -170,7 +168,6 @@ class Body:
     async def _main(self, agent: object, around: AbstractContextManager[None]) -> None:
         last_step.set("")
         current_voice.set(None)
-        on_claim.set(self._on_claim)
         try:
             current_run.set(None)  # or the waits of the check would count as the body's
             check_asyncio()
@@ -255,16 +252,19 @@ class Body:
         """Return whether this exception of the body leaves the run's undo to a person."""
         return bool(mark_of(error)) or suggests_bug(error, self._fails_on or ())
 
-    def _on_claim(self, claim: str) -> None:
-        if current_run.get() is not self:  # a step inherits the context, but is never unloaded
-            return
-        self.has_claim = True
-        if not self._has_lock_warning:
-            self._has_lock_warning = True
-            self.sequencer.marks[LOCK_WARNING] = codec.encode_value(
-                f"its body takes the {claim}, which does not survive a move or a restart of its "
-                "agent. To limit how many runs execute at once, start them with key="
-            )
+    def _refuse_claim(self, what: str) -> NoReturn:
+        why = (
+            f"its body asks for the {what}, which a move or a restart would release. Use "
+            "@durable(exclusive=True), start the runs with key=, or take it inside a step"
+        )
+        # A run that 0.5.0 let take the lock, or whose undo cannot wait yet, must undo nothing.
+        is_old = LOCK_WARNING in self.calls.rows or not self.mistakes_fail
+        if is_old and self.sequencer.scheduler.current is not None:
+            self.sequencer.end(Outcome(mismatch=why))
+            raise asyncio.CancelledError
+        error = UsageError(f"run {self.id!r}: {why}")
+        vars(error)[UNDO_WAITS] = True
+        raise error
 
     def _on_task_error(self, strand: BodyTask, error: BaseException) -> None:
         if strand.task is not None and (

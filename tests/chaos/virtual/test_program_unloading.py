@@ -25,7 +25,6 @@ from quorate.hosts.runs import steps, waits
 from quorate.hosts.runs.doubtful_steps import DoubtfulSteps
 from quorate.hosts.runs.journal import Journal
 from quorate.hosts.runs.local_runs import LocalRuns
-from quorate.hosts.runs.replay.body import Body
 from quorate.hosts.runs.step_runner import RunningStep
 
 pytestmark = pytest.mark.slow
@@ -39,8 +38,8 @@ OPTIONS = Options(frozenset({"faults", *DEPENDS_ON_REPLAYS}), hosts=1)
 AT_EVERY_WAIT_S = 0.1
 NEVER_S = simulation.BATCH_MAX_S
 DURATIONS_S = (0.5, 8.0)
-VARYING_NAMES = re.compile(r"lock-[-\d]+|\.[\da-f]{15}")
-"""The names of locks, and the IDs of children."""
+VARYING_NAMES = re.compile(r"\.[\da-f]{15}")
+"""The IDs of children."""
 TURNS_S = (0.2, 0.8)
 TIE_S = 0.15
 EXCUSED_SHARE = 0.05
@@ -218,24 +217,12 @@ def keeps_warning_after_result(outdated_by, journal, name, row):
     return [old for old in outdated_by(journal, name, row) if not old.startswith("~warning")]
 
 
-def omits_lock_warning(on_claim, body, claim):
-    body._has_lock_warning = True
-    on_claim(body, claim)
-
-
-def repeats_lock_warning(on_claim, body, claim):
-    body._has_lock_warning = False
-    on_claim(body, claim)
-
-
 BUGS = [
     (LocalRuns, "_due", wakes_late, "in memory, but", 4),
     (steps, "_check_wait", refuses_passed_time, "raised UsageError", 0),
     (RunningStep, "interrupt", ignores_on_cancel, "not allowed to finish", 0),
     (DoubtfulSteps, "report_unfinished", reports_unbegun_step, "which never began", 0),
     (Journal, "outdated_by", keeps_warning_after_result, "which has a result", 16),
-    (Body, "_on_claim", omits_lock_warning, "does not name its lock", 1),
-    (Body, "_on_claim", repeats_lock_warning, "the lock was reported", 6),
 ]
 """What is replaced, the bug, its symptom, and a small batch that is known to show it."""
 SMALL_BATCH = 5

@@ -47,7 +47,6 @@ FIRST_SEEDS = {
     "continuation-never-starts": 60,
     "new-ask-id-at-each-replay": 110,
     "unanswered-put-not-repeated": 320,
-    "lock-holder-unloaded": 130,
 }
 """The first seed of a small batch that is known to find the bug, unless that is 0."""
 LATER_MUTANTS = {
@@ -56,7 +55,7 @@ LATER_MUTANTS = {
     "unanswered-put-not-repeated": 3,
 }
 """The bugs that need calls or retention, with their number of hosts."""
-CALM_MUTANTS = ("interrupted-step-not-reported", "lock-holder-unloaded")
+CALM_MUTANTS = ("interrupted-step-not-reported", "lock-not-refused")
 """The bugs that need `ADDED_FEATURES`. They must be found without faults."""
 
 
