@@ -55,6 +55,7 @@ _HOST_ID_PATHS = (
 _PROXY_MODULES = (
     *(f"quorate.hosts.agents.messaging.{name}" for name in ("proxy", "invocation")),
     "quorate.core.calls.background_calls",
+    "quorate.core.calls.caller",
 )
 
 _short = reprlib.Repr()

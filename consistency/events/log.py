@@ -22,12 +22,12 @@ from quorate.consistency.events.strong import StrongStrand
 from quorate.consistency.guarantees.levels import PlainLevel, ReadLevel, default_level
 from quorate.consistency.guarantees.session import check_session
 from quorate.core.calls.acting_instance import refuse_if_replaced
-from quorate.core.calls.background_calls import resends_refusals
+from quorate.core.calls.caller import Resource, digest, read_listing, write
 from quorate.core.calls.pagination import ALL_ROWS, PageBudget, check_limit, too_long
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import Unreadable, UsageError
 from quorate.core.group import fingerprints
-from quorate.core.group.fingerprints import read_listing
+from quorate.core.group.namespaces import named_resource
 from quorate.core.group.watch import as_type
 from quorate.core.machine.request_ids import DIGEST_BYTES, is_repeat
 from quorate.core.structures.dicts import totals
@@ -156,7 +156,7 @@ class EventLog:
 
     # --- appending -------------------------------------------------------------------------------
 
-    @resends_refusals
+    @write("append")
     async def append(
         self,
         event: Any,
@@ -289,7 +289,7 @@ class EventLog:
         intent = codec.canonical(codec.encode_value(value))
         fingerprint = self._storage.group.once.fingerprint(self._keys.prefix, request_id, intent)
         if receipt.repeated and not isinstance(receipt.event.value, Unreadable):
-            first = fingerprints.digest(codec.canonical(codec.encode_value(receipt.event.value)))
+            first = digest(codec.canonical(codec.encode_value(receipt.event.value)))
             # An event does not say which work appended it, so any earlier attempt may have.
             if not is_repeat(first + fingerprint[DIGEST_BYTES : 2 * DIGEST_BYTES], fingerprint):
                 raise fingerprints.reuse_error(f"log {self.name!r}", request_id)
@@ -564,6 +564,10 @@ class EventLog:
         if isinstance(place, int):
             return await self._reading.before_stamp(place, how)
         return {s: number - 1 for s, number in named.check_version(place).items()}
+
+    @property
+    def _resource(self) -> Resource:
+        return named_resource(self.name)
 
     async def _target(self, place: Place, how: EventReadOptions) -> Target:
         if place is None:

@@ -42,12 +42,21 @@ from quorate.consistency.store.visible_state import REGISTER, siblings_error
 from quorate.consistency.store.writes import CUT_OFF, OPTION_NAMES, DirectWrites, Writes
 from quorate.consistency.strong_plane import thing_of
 from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
-from quorate.core.calls.background_calls import call_context, resend, resends_refusals
+from quorate.core.calls.background_calls import call_context
+from quorate.core.calls.caller import (
+    Effect,
+    Read,
+    Resource,
+    current_caller,
+    perform,
+    read_listing,
+    write,
+)
 from quorate.core.calls.pagination import ALL_ROWS, Page, Pages, cut, following, too_long
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import NoQuorum, NotFound, UsageError, WrongType
-from quorate.core.group.fingerprints import current_attempt, read_listing
+from quorate.core.group.namespaces import named_resource
 from quorate.core.structures.type_guards import is_int
 from quorate.core.system.fence import fenced_by, write_in_flight
 from quorate.core.values import codec, typed
@@ -128,6 +137,10 @@ class Store[V = Any](PublicApi, TypedKeys):
 
     # --- updates ----------------------------------------------------------------------------------
 
+    @property
+    def _resource(self) -> Resource:
+        return named_resource(self.name)
+
     async def put(self, key: str, value: V, **options: Unpack[UpdateOptions]) -> Receipt:
         """Write a value.
 
@@ -149,7 +162,7 @@ class Store[V = Any](PublicApi, TypedKeys):
                 have been applied.
         """
         if call_context.get():
-            return await resend(self.put, key, value, **options)
+            return await perform(Effect("put", self._resource, (key, value), options, self.put))
         if acting_instance.get():
             refuse_if_replaced()
         check_key(key)
@@ -179,7 +192,7 @@ class Store[V = Any](PublicApi, TypedKeys):
                 lambda: [codec.canonical(data)],
             )
 
-    @resends_refusals
+    @write("update")
     async def update(
         self,
         key: str,
@@ -222,7 +235,7 @@ class Store[V = Any](PublicApi, TypedKeys):
 
         return await self._write(check_key(key), options, write, lambda: "update")
 
-    @resends_refusals
+    @write("delete")
     async def delete(self, key: str, **options: Unpack[UpdateOptions]) -> Receipt:
         """Delete a plain value, or reset a CRDT. Deleting a missing key is not an error.
 
@@ -254,7 +267,7 @@ class Store[V = Any](PublicApi, TypedKeys):
                 raise
         return await self.operate(key, entry.type, "reset", [], **options)
 
-    @resends_refusals
+    @write("cas")
     async def cas(
         self,
         key: str,
@@ -370,7 +383,8 @@ class Store[V = Any](PublicApi, TypedKeys):
             UsageError: The type, the operation or an argument is invalid.
         """
         if call_context.get():
-            return await resend(self.operate, key, kind, op, args, **options)
+            content = key, kind, op, args
+            return await perform(Effect("operate", self._resource, content, options, self.operate))
         refuse_if_replaced()
         check_key(key)
         if self._usual and self._parts.agreed and (not options or OPTION_NAMES.issuperset(options)):
@@ -445,9 +459,9 @@ class Store[V = Any](PublicApi, TypedKeys):
             if found is typed.MISSING:
                 return default
             return typed.read(found, type, self._describe(key))
-        if (attempt := current_attempt.get()) is not None:
-            read = partial(self.get, key, default=default, **options)
-            if recorded := attempt.intercept_read(self, key, read, default):
+        if (caller := current_caller.get()) is not None:
+            read = Read(self._resource, key, partial(self.get, key, default=default, **options))
+            if recorded := caller.read_key(read, default):
                 return await recorded
         if (
             (options == LOCALLY or (not options and self._level != "strong"))

@@ -29,8 +29,6 @@ from quorate.core.overload_errors import RAISED_IN, OverloadTimeout
 from quorate.core.structures.tuples import maker
 from quorate.core.system.fence import current_fence, write_in_flight
 
-Intercept = Callable[[Callable[..., Any], tuple[Any, ...], dict[str, Any]], Awaitable[Any] | None]
-"""Takes over a call that reaches `resend`, to make it take effect once, or returns None."""
 BACKOFF_FIRST_S: Final = 0.1
 UNANSWERED_BACKOFF_MAX_S: Final = 1.0
 
@@ -40,7 +38,6 @@ class BackgroundWork(NamedTuple):
 
     rng: Random
     until: float
-    intercept: Intercept | None
     gate: OutputGate | None = None
     """That of the turn which does the work."""
 
@@ -59,31 +56,16 @@ call_context: Final = ContextVar[BackgroundWork | OutputGate | None](
 )
 
 
-def begin_background(
-    rng: Random, limit_s: float | None = None, intercept: Intercept | None = None
-) -> Token[Any]:
+def begin_background(rng: Random, limit_s: float | None = None) -> Token[Any]:
     """Mark the current context as background work, and return the token for `end_background`.
 
     Args:
         rng: The source of jitter.
         limit_s: The time limit of an attempt that can be retried. Its calls wait for only half of
             it, because exceeding the limit would use up the attempt, and a refusal does not.
-        intercept: See `Intercept`.
     """
     until = asyncio.get_running_loop().time() + limit_s / 2 if limit_s else math.inf
-    return call_context.set(_new_work((rng, until, intercept, _gate_in(call_context.get()))))
-
-
-class InterceptingGate(NamedTuple):
-    """Shows a turn's calls to `intercept`, without making them background work."""
-
-    intercept: Intercept
-    outer: BackgroundWork | OutputGate | None
-
-    async def enter(self) -> None:
-        """See `OutputGate`."""
-        if (gate := _gate_in(self.outer)) is not None:
-            await gate.enter()
+    return call_context.set(_new_work((rng, until, _gate_in(call_context.get()))))
 
 
 def _gate_in(context: BackgroundWork | OutputGate | None) -> OutputGate | None:
@@ -121,9 +103,6 @@ async def resend[R](call: Callable[..., Awaitable[R]], /, *args: Any, **options:
             return await resend(call, *args, **options)
     if (work := call_context.get()) is None:
         return await call(*args, **options)
-    intercept = getattr(work, "intercept", None)  # a gate may have one too
-    if intercept and (once := intercept(call, args, options)):
-        return await once
     now = asyncio.get_running_loop().time
     timeout = options.get("timeout")
     began = now()
@@ -159,7 +138,7 @@ def _may_have_effects(refusal: Unavailable) -> bool:
 
 
 def resends_refusals[F: Callable[..., Awaitable[Any]]](method: F) -> F:
-    """Apply `resend` to a method. The hottest methods call it themselves, to save this frame."""
+    """Apply `resend` to a method that is not an `Effect`."""
 
     @wraps(method)
     async def call(*args: Any, **options: Any) -> Any:

@@ -17,6 +17,7 @@ from types import TracebackType
 from typing import Any, cast
 from weakref import WeakValueDictionary
 
+from quorate.core.calls.caller import check_claim
 from quorate.core.calls.retry import OutcomeTracker, Retry, backoff_s
 from quorate.core.coordination.background_release import is_withdrawn
 from quorate.core.coordination.cancel_scope import CancelScope
@@ -33,7 +34,6 @@ from quorate.core.errors import (
     Timeout,
 )
 from quorate.core.group.borrowed_claims import is_clean, release_key
-from quorate.core.group.fingerprints import check_claim
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.wait_queue import ClaimId, Kind
 from quorate.core.machine import argument_checks, commands, locks, results

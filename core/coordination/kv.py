@@ -9,7 +9,16 @@ from functools import partial
 from typing import Any, Literal, TypeForm, overload
 
 from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
-from quorate.core.calls.background_calls import call_context, resend, resends_refusals
+from quorate.core.calls.background_calls import call_context
+from quorate.core.calls.caller import (
+    Effect,
+    Read,
+    Resource,
+    current_caller,
+    perform,
+    read_listing,
+    write,
+)
 from quorate.core.calls.pagination import Page, Pages, check_limit
 from quorate.core.calls.retry import OutcomeTracker, Retry
 from quorate.core.coordination import shared_updates
@@ -32,12 +41,8 @@ from quorate.core.coordination.read_modify_write import UpdateTarget, change, co
 from quorate.core.coordination.ttl import check_ttl
 from quorate.core.errors import NotFound, UsageError, WrongType
 from quorate.core.group import large_values
-from quorate.core.group.fingerprints import (
-    current_attempt,
-    intent_of,
-    read_listing,
-)
-from quorate.core.group.namespaces import check_namespace, is_reserved
+from quorate.core.group.fingerprints import intent_of
+from quorate.core.group.namespaces import check_namespace, is_reserved, namespace_resource
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.watch import Watch, first_revision, set_value_type
@@ -155,16 +160,9 @@ class KV:
             Unavailable: The cluster did not confirm the write. See the error's `outcome`.
         """
         if call_context.get():
-            return await resend(
-                self.put,
-                key,
-                value,
-                ttl=ttl,
-                lease=lease,
-                timeout=timeout,
-                request_id=request_id,
-                retry=retry,
-            )
+            options: dict[str, Any] = {"ttl": ttl, "lease": lease, "timeout": timeout}
+            options |= {"request_id": request_id, "retry": retry}
+            return await perform(Effect("put", self._resource, (key, value), options, self.put))
         check_text(key)
         encoded = comparable(codec.encode_value(value))
         size_bytes = len(encoded) + len(key)
@@ -222,7 +220,7 @@ class KV:
         if not is_reserved(self._ns):
             refuse_if_replaced()
 
-    @resends_refusals
+    @write("delete")
     async def delete(
         self,
         key: str,
@@ -257,7 +255,7 @@ class KV:
         results.raise_for(answer, f"delete {key!r}")
         return Deleted(term, index, answer[0], int(answer[1] > 0))
 
-    @resends_refusals
+    @write("delete_prefix")
     async def delete_prefix(
         self,
         prefix: str,
@@ -298,7 +296,7 @@ class KV:
                     return Deleted(term, index, answer[0], deleted)
                 outcome.may_be_applied = True
 
-    @resends_refusals
+    @write("cas")
     async def cas(
         self,
         key: str,
@@ -394,7 +392,7 @@ class KV:
         request_id: str | None = None,
         retry: Retry | int | None = None,
     ) -> Receipt: ...
-    @resends_refusals
+    @write("update")
     async def update(
         self,
         key: str,
@@ -444,7 +442,7 @@ class KV:
         done = await shared_updates.update(self._group, target, modify, timeout, request_id, retry)
         return Receipt(*done[:3])
 
-    @resends_refusals
+    @write("increment")
     async def increment(
         self,
         key: str,
@@ -484,7 +482,7 @@ class KV:
         done = await change(self._group, target, modify, timeout, request_id, retry, by)
         return int(done.value)
 
-    @resends_refusals
+    @write("extend")
     async def extend(
         self,
         key: str,
@@ -520,6 +518,10 @@ class KV:
         results.raise_for(answer, f"extend {key!r}")
         return Receipt(term, index, answer[0])
 
+    @property
+    def _resource(self) -> Resource:
+        return namespace_resource(self._ns)
+
     def _target(self, key: str, ttl: float | None) -> UpdateTarget:
         self._check_writer()
         return UpdateTarget(self._ns, check_text(key), 0 if ttl is None else check_ttl(ttl, 0))
@@ -543,7 +545,7 @@ class KV:
         check_text(key)
         return Numbers(self._group, lambda by, s: self.increment(key, by, timeout=s), block)
 
-    @resends_refusals
+    @write("txn")
     async def txn(
         self,
         *parts: dsl.If | dsl.Then | dsl.Else,
@@ -689,9 +691,9 @@ class KV:
         )
 
     async def _row(self, key: str, level: Level, timeout: float | None) -> KvRecord | None:
-        if (attempt := current_attempt.get()) is not None:
-            read = partial(self._row, key, level, timeout)
-            if recorded := attempt.intercept_read(self, key, read, None):
+        if (caller := current_caller.get()) is not None:
+            read = Read(self._resource, key, partial(self._row, key, level, timeout))
+            if recorded := caller.read_key(read, None):
                 return await recorded
         row = await self._group.read(level, timeout, Machine.kv_get, key, self._ns)
         if row is not None and row.value[:1] == MARK:

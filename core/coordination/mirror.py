@@ -16,6 +16,7 @@ from contextlib import suppress
 from copy import copy, deepcopy
 from typing import Any, Final, cast
 
+from quorate.core.calls.caller import Caller, calling_as
 from quorate.core.calls.pagination import Page
 from quorate.core.errors import (
     Compacted,
@@ -26,7 +27,6 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.group.fingerprints import Attempt, attempting
 from quorate.core.group.large_values import Collected
 from quorate.core.group.signals import Signal
 from quorate.core.group.task_set import TaskSet
@@ -88,7 +88,7 @@ class _Keeper:
         began = self.transport.clock.monotonic()
         while after is not None:
             try:
-                with attempting(Attempt()):  # in a run's body, a replay would get old pages
+                with calling_as(Caller()):  # in a run's body, a replay would get old pages
                     pages.append(await self._read(after, limit))
                 after = pages[-1].after
             except LimitExceeded:  # too large for one response to a client
@@ -113,7 +113,7 @@ class _Keeper:
             # The copies wake together, because they count from the same read.
             due_in_s = self.current_at + CONFIRM_S - now()
             await asyncio.sleep(due_in_s if due_in_s > 0 else CONFIRM_S)
-            with suppress(QuorateError), attempting(Attempt()):
+            with suppress(QuorateError), calling_as(Caller()):
                 async with latest.turn:
                     if latest.began <= self.current_at:
                         began = now()

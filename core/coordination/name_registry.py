@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any, NamedTuple, TypeForm
 from weakref import WeakValueDictionary
 
+from quorate.core.calls.caller import read_listing
 from quorate.core.calls.pagination import Page, Pages, check_limit
 from quorate.core.calls.retry import OutcomeTracker, Retry
 from quorate.core.coordination.kv import Level
@@ -16,7 +17,7 @@ from quorate.core.coordination.leases import Lease, Leases
 from quorate.core.coordination.mirror import Followed, follow
 from quorate.core.coordination.name_keeper import KeptName, NameKeeper
 from quorate.core.errors import NotFound, UsageError
-from quorate.core.group.fingerprints import read_listing
+from quorate.core.group.namespaces import namespace_resource
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.watch import Watch, first_revision, set_value_type
 from quorate.core.machine import commands, patterns, results
@@ -80,6 +81,8 @@ class Registry:
         print(members["search/1"])
         ```
     """
+
+    _resource = namespace_resource("")
 
     def __init__(
         self,

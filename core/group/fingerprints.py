@@ -6,21 +6,16 @@ repeat the request with other arguments, such as a new timestamp. `core/machine/
 compares fingerprints.
 """
 
-import asyncio
-import sys
-from collections.abc import Awaitable, Callable, Generator, Sequence
-from contextlib import AbstractContextManager, contextmanager, suppress
-from contextvars import ContextVar
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from functools import partial
-from hashlib import blake2b
 from typing import Any, Final
-from weakref import WeakKeyDictionary
 
+from quorate.core.calls.caller import DIGEST_BYTES, Caller, calling_as, current_caller
 from quorate.core.errors import UsageError
 from quorate.core.machine import ops
 from quorate.core.machine.commands import has_ttl
-from quorate.core.machine.request_ids import DIGEST_BYTES, is_repeat
-from quorate.core.system.clock import fresh_random
+from quorate.core.machine.request_ids import is_repeat
 from quorate.core.values import codec
 
 FINGERPRINT: Final = "r"
@@ -32,105 +27,23 @@ CALLER: Final = "w"
 UNKNOWN_CALLER: Final = b"?"
 """Its requests get no fingerprint. An unidentified caller may be retrying anything."""
 
-_attempts_begun = WeakKeyDictionary[asyncio.AbstractEventLoop, int]()
-
-
-def digest(*parts: object) -> bytes:
-    """Return a short hash of plain values."""
-    return blake2b(codec.dumps(parts), digest_size=DIGEST_BYTES).digest()
-
-
-class Attempt:
-    """One attempt of work that may run again. `work` is the same in all of its attempts."""
-
-    __slots__ = ("_work", "caller", "thread_handles_error")
-
-    def __init__(self, *work: object, caller: bytes | None = None) -> None:
-        self._work = work
-        self.caller = caller
-        self.thread_handles_error = False
-        """Whether a thread made its last blocking call while it handled an error."""
-
-    def identify(self) -> bytes:
-        """Return the digest of the work, followed by one that no other attempt has."""
-        if self.caller is None:
-            try:
-                loop = asyncio.get_running_loop()
-            except RuntimeError:  # a handler's thread
-                unique: object = fresh_random().random()
-            else:  # a simulation must give the same bytes each time
-                _attempts_begun[loop] = count = _attempts_begun.get(loop, 0) + 1
-                unique = [loop.time(), count]
-            self.caller = digest(*self._work) + digest(unique)
-        return self.caller
-
-    def intercept_read(
-        self, handle: object, key: str, read: Callable[[], Awaitable[Any]], missing: object
-    ) -> Awaitable[Any] | None:
-        """Take over a `read` of `kv` or a store, which returns `missing` for a missing key."""
-        return None
-
-    def intercept_listing[R](
-        self, handle: object, arguments: object, read: Callable[[], Awaitable[R]]
-    ) -> Awaitable[R]:
-        """See `read_listing`."""
-        return read()
-
-    def check_claim(self, what: str) -> None:
-        """Raise if this work may not take a lock or a leadership, such as "lock 'database'"."""
-
-
-current_attempt: Final = ContextVar[Attempt | None]("quorate_attempt", default=None)
-
-
-def read_listing[R](
-    handle: object, arguments: object, read: Callable[[], Awaitable[R]]
-) -> Awaitable[R]:
-    """Read several keys or events. A run's body may loop over them, so it records the result."""
-    attempt = current_attempt.get()
-    return read() if attempt is None else attempt.intercept_listing(handle, arguments, read)
-
-
-def note_error_handling() -> None:
-    """Tell the attempt whether this thread handles an error, which the event loop cannot see."""
-    attempt = current_attempt.get()
-    if attempt is not None and asyncio._get_running_loop() is None:  # pyright: ignore[reportPrivateUsage]
-        attempt.thread_handles_error = sys.exception() is not None
-
-
-def check_claim(what: str) -> None:
-    """Raise `UsageError` if the running code may not take a lock or a leadership."""
-    if (attempt := current_attempt.get()) is not None:
-        attempt.check_claim(what)
-
 
 def caller() -> bytes:
     """Identify the attempt that the running code belongs to. Returns b"" outside of one."""
-    attempt = current_attempt.get()
+    attempt = current_caller.get()
     return b"" if attempt is None else attempt.identify()
-
-
-@contextmanager
-def attempting(attempt: Attempt) -> Generator[None]:
-    """Attribute a block to an attempt."""
-    token = current_attempt.set(attempt)
-    try:
-        yield
-    finally:
-        with suppress(ValueError):  # the coroutine is being closed from another context
-            current_attempt.reset(token)
 
 
 def first_write_wins() -> AbstractContextManager[None]:
     """Give a block's requests no fingerprint, so that any later request is taken for a repeat."""
-    return attempting(Attempt(caller=UNKNOWN_CALLER))
+    return calling_as(Caller(identity=UNKNOWN_CALLER))
 
 
 def act_for(context: Any) -> None:
     """Attribute the current task to the caller in the context of a client's call."""
     given = _field(context, CALLER)
     is_valid = given is not None and len(given) in (0, 2 * DIGEST_BYTES)
-    current_attempt.set(Attempt(caller=given if is_valid else UNKNOWN_CALLER))
+    current_caller.set(Caller(identity=given if is_valid else UNKNOWN_CALLER))
 
 
 def intent_of(command: Sequence[Any], *, is_timeless: bool = False) -> list[Any]:

@@ -12,6 +12,7 @@ from random import Random
 from typing import Any, Final, Protocol, TypedDict, cast
 
 from quorate.core.calls.background_calls import call_context, resend
+from quorate.core.calls.caller import digest
 from quorate.core.calls.retry import Retry, retry_of
 from quorate.core.errors import (
     OutcomeUnknown,
@@ -131,7 +132,7 @@ class IdempotentProposer:
         caller = fingerprints.caller() if caller is None else caller
         if caller == fingerprints.UNKNOWN_CALLER:
             return b""
-        arguments = fingerprints.digest(intent)
+        arguments = digest(intent)
         first = self._first_call(scope, request_id, caller) if caller else {}
         is_second = first.setdefault("arguments", arguments) != arguments
         return arguments + caller + bytes(is_second)

@@ -3,6 +3,7 @@
 import re
 from typing import Final
 
+from quorate.core.calls.caller import Resource
 from quorate.core.errors import UsageError
 
 RESERVED_PREFIXES: Final = ("quorate.", "s:", "e:", "c:")
@@ -35,3 +36,13 @@ def check_namespace(name: object, *, reserved: bool = False) -> str:
             "already keeps there, pass reserved=True on a host"
         )
     return name
+
+
+def namespace_resource(namespace: str) -> Resource:
+    """Describe a namespace of `kv` for the caller of its methods."""
+    return Resource(namespace or "kv", namespace.startswith(RESERVED_PREFIXES))
+
+
+def named_resource(name: str) -> Resource:
+    """Describe a store, an event log, a queue or a topic for the caller of its methods."""
+    return Resource(name, bool(INTERNAL_STORE.fullmatch(name)))

@@ -14,6 +14,7 @@ from hashlib import blake2b
 from itertools import product
 from typing import Any, Final
 
+from quorate.core.calls.caller import DIGEST_BYTES
 from quorate.core.machine import ops
 from quorate.core.machine.commands import FORGET_VERSION
 from quorate.core.machine.limits import (
@@ -33,8 +34,6 @@ NOT_NOW: Final = frozenset(("queue_full", "jobs_moved", "upload_gone"))
 """Transient failures, which map to `Unavailable` and are not stored."""
 SCOPE_KEY_BYTES: Final = 12
 """Shorter than a request key, so that the two kinds of row never collide."""
-DIGEST_BYTES: Final = 8
-"""The size of each part of a fingerprint: the arguments, the work and the attempt."""
 
 
 def is_repeat(first: bytes, second: bytes) -> bool:

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from pydantic_ai.messages import ModelMessage
 
+from quorate.core.calls.caller import Caller, calling_as
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import Fenced, Unavailable, Unreadable
-from quorate.core.group.fingerprints import Attempt, attempting
 from quorate.core.system.tasks import resolve
 from quorate.hosts.ai import files
 from quorate.hosts.ai.conversation import Conversation, Event, replaces
@@ -94,7 +94,7 @@ class Transcript:
         log = self._activation.state.events(LOG, consistency="strong")
         read = partial(log.read, level="linearizable", limit=PAGE_EVENTS)
         while last is None or first <= last:
-            with attempting(Attempt()):  # or an answer's run would record the whole conversation
+            with calling_as(Caller()):  # or an answer's run would record the whole conversation
                 events = await PATIENT.call(read, first, last)
             for event in events:
                 yield event.number, event.value

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from quorate.core.calls.caller import check_claim
 from quorate.core.calls.retry import Backoff, Retry, backoff_s, retry_of
 from quorate.core.calls.retry_policy import retry_after_s
 from quorate.core.coordination.claims import RELEASE_WAIT_S, Claims
@@ -29,7 +30,6 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.group.fingerprints import check_claim
 from quorate.core.machine import commands, locks, results
 from quorate.core.machine.claim_checks import encode_claim
 from quorate.core.machine.shards import OTHER_COUNT, members_key

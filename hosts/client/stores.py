@@ -19,6 +19,7 @@ from quorate.consistency.store.store import Store
 from quorate.consistency.store.typed_store import TypedStore
 from quorate.core.calls.acting_instance import refuse_if_replaced
 from quorate.core.calls.background_calls import resends_refusals
+from quorate.core.calls.caller import write
 from quorate.core.errors import (
     ForgedToken,
     SessionLost,
@@ -167,15 +168,15 @@ class RemoteStore(Store):
             return codec.read_value(found.data, f"store {self.name!r}, key", args[0])
         return found
 
-    @resends_refusals
+    @write("put")
     async def put(self, key: str, value: Any, **options: Any) -> Receipt:
         return await self._change("put", options, key, EncodedValue(codec.encode_value(value)))
 
-    @resends_refusals
+    @write("delete")
     async def delete(self, key: str, **options: Any) -> Receipt:
         return await self._change("delete", options, key)
 
-    @resends_refusals
+    @write("cas")
     async def cas(self, key: str, value: Any, **options: Any) -> Receipt:
         return await self._change("cas", options, key, EncodedValue(codec.encode_value(value)))
 
@@ -183,7 +184,7 @@ class RemoteStore(Store):
     async def promote(self, key: str, **options: Any) -> Receipt:
         return await self._change("promote", options, key)
 
-    @resends_refusals
+    @write("operate")
     async def operate(
         self, key: str, kind: str, op: str, args: list[Any], **options: Any
     ) -> Receipt:

@@ -15,9 +15,9 @@ from typing import Any, Final, NamedTuple
 from quorate.core.calls import retry_policy
 from quorate.core.calls.acting_instance import acting_instance
 from quorate.core.calls.background_calls import begin_background
+from quorate.core.calls.caller import current_caller
 from quorate.core.calls.retry import ErrorClasses, Retry, retry_of
 from quorate.core.errors import JobLost, NotFound, QuorateError, StorageFull, Timeout, UsageError
-from quorate.core.group.fingerprints import current_attempt
 from quorate.core.group.large_values import Collected
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.machine.jobs.job_rows import Verb
@@ -31,7 +31,6 @@ from quorate.core.values.typed.type_hints import call_signature, function_hints
 from quorate.hosts.agents.model.departure import CLEAN_UP_S
 from quorate.hosts.agents.model.doubt_records import DOUBTS
 from quorate.hosts.agents.model.durable import request_id
-from quorate.hosts.agents.model.repeated_attempts import intercept
 from quorate.hosts.agents.model.retried_attempt import RetriedAttempt
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.capacity import Capacity
@@ -359,9 +358,9 @@ class Worker:
         work_id = work_of(self._ref.name, view)
         work = RetriedAttempt(work_id, self._ref.transport, view.get(DOUBTS, b""))
         work.is_over = "put_us" not in view
-        current_attempt.set(work)
+        current_caller.set(work)
         acting_instance.set(None)  # a job is fenced by its token, whoever started its worker
-        begin_background(self._ref.transport.rng, timeout_s, intercept)
+        begin_background(self._ref.transport.rng, timeout_s)
         try:
             is_traced = job.carried or tracing.in_use()
             with tracing.resumed(job.carried, f"job {self._ref.name}") if is_traced else _UNTRACED:

@@ -15,8 +15,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Unpack
 
 from quorate.core.calls.background_calls import until_answered
+from quorate.core.calls.caller import calling_as
 from quorate.core.errors import NoQuorum, QuorateError, Refused, UsageError
-from quorate.core.group.fingerprints import attempting
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import BYTES_MAX, JOBS_MAX, OUTBOX, NewJob, outbox_key
 from quorate.core.machine.large_values import is_reference
@@ -112,7 +112,7 @@ async def put_once(
         caller = work.call_as(change)
 
         async def effect(derived_id: str) -> str:
-            with attempting(caller):
+            with calling_as(caller):
                 made = await put({**change, "request_id": asked_id or derived_id})
             stored.extend([made] if "" in values else made)
             return asked_id or derived_id

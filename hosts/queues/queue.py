@@ -14,6 +14,7 @@ from typing import Any, Final, Literal, TypedDict, Unpack
 
 from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.calls.background_calls import call_context, wait_for_earlier_turns
+from quorate.core.calls.caller import Resource, current_caller, read_listing
 from quorate.core.calls.pagination import PAGE_ROWS, Page, Pages
 from quorate.core.calls.retry import OutcomeTracker, Retry, retry_of
 from quorate.core.errors import (
@@ -26,16 +27,9 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.group.fingerprints import (
-    FINGERPRINT,
-    TIMELESS,
-    current_attempt,
-    digest,
-    is_reused,
-    read_listing,
-    reuse_error,
-)
+from quorate.core.group.fingerprints import FINGERPRINT, TIMELESS, is_reused, reuse_error
 from quorate.core.group.idempotency import WriteKeywords
+from quorate.core.group.namespaces import named_resource
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.stage_names import list_stages
 from quorate.core.machine.large_values import is_reference
@@ -225,11 +219,15 @@ class Queue[V = Any]:
         put = partial(self._put, data, options)
         if current_fence.get() is not None:
             put = partial(self._fenced, put)
-        if current_attempt.get() and (
+        if current_caller.get() and (
             jobs := await put_once(self._ref, {"": data}, options, delivery, change, put)
         ):
             return jobs[0]
         return await put(change)
+
+    @property
+    def _resource(self) -> Resource:
+        return named_resource(self.name)
 
     async def _fenced[R](
         self, put: Callable[[WriteKeywords], Awaitable[R]], change: WriteKeywords

@@ -12,25 +12,23 @@ Otherwise a replay would see that write too early, and take another path.
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from contextlib import suppress
 from functools import partial
 from itertools import batched, starmap
 from typing import TYPE_CHECKING, Any, Final
 
+from quorate.core.calls.caller import Effect, Read, Resource
 from quorate.core.errors import UsageError
 from quorate.core.group.fingerprints import first_write_wins
-from quorate.core.group.namespaces import INTERNAL_STORE, RESERVED_PREFIXES
 from quorate.core.system.tasks import shield
 from quorate.core.values import codec
 from quorate.hosts.agents.model.argument_checksum import checksum
 from quorate.hosts.agents.model.repeated_attempts import (
-    Effect,
     IdempotentAttempt,
-    Options,
     Recipient,
+    UnderId,
     arguments_digest,
-    handle_of,
     release_soon,
     tracked,
 )
@@ -86,7 +84,7 @@ class BodyCalls(IdempotentAttempt):
         """See `CallMatcher.name`."""
         return self.scope.matcher.name(_label(recipient), content_of(recipient, [content]))
 
-    def tell(self, recipient: Recipient, content: str, store: Effect) -> None:
+    def tell(self, recipient: Recipient, content: str, store: UnderId) -> None:
         name, link = self.name(recipient.label, content)
         children = self.scope.children
         if children is None or children.link(name) or not self.scope.begin_send(name):
@@ -95,7 +93,7 @@ class BodyCalls(IdempotentAttempt):
         self.scope.link_soon(name, link, self.storing[-1])
 
     async def once(
-        self, transport: GroupTransport, recipient: Recipient, content: str, effect: Effect
+        self, transport: GroupTransport, recipient: Recipient, content: str, effect: UnderId
     ) -> Any:
         name, link = self.name(recipient.label, content)
         id_ = self.scope.request_id(name)
@@ -112,42 +110,39 @@ class BodyCalls(IdempotentAttempt):
             release_soon(transport, id_)
         return unpack(result)
 
-    def intercept(
-        self, call: Callable[..., Any], args: tuple[Any, ...], options: Options
-    ) -> Awaitable[Any] | None:
+    def perform(self, effect: Effect) -> Awaitable[Any]:
         """Record a write or a publish, but not quorate's own. A lease ends with its execution."""
-        verb = call.__name__
-        handle, values = handle_of(call, args)
-        if options.get("lease") or self._group is None or not (where := _where(handle)):
-            return None
+        if not self._records(effect.resource) or effect.options.get("lease") or self._group is None:
+            return effect.make()
+        verb, (where, _), values, *_ = effect
         try:
             content = arguments_digest(values, {}, verb)
         except UsageError:  # a function, or the parts of a transaction
             content = str(checksum(values))
         key = values[0] if values and verb != "append" and type(values[0]) is str else ""
-        write = self._effect(call, args, options)
+        write = self._under_id(effect)
 
-        async def effect(id_: str) -> Any:
+        async def make(id_: str) -> Any:
             await self._keep_reads(where, "" if verb == "delete_prefix" else key)
             return await write(id_)
 
-        return self.once(self._group, Recipient(f"{verb} {where} {key}".rstrip()), content, effect)
+        return self.once(self._group, Recipient(f"{verb} {where} {key}".rstrip()), content, make)
 
-    async def intercept_listing[R](
-        self, handle: object, arguments: object, read: Callable[[], Awaitable[R]]
-    ) -> R:
-        if not self.is_current() or not (where := _where(handle)):
-            return await read()
-        query = digest(f"{type(handle).__name__} {arguments!a}")  # no other query gets its record
-        name, link = self.name(f"list {query:015x} of {where}", "")
+    def _records(self, resource: Resource) -> bool:
+        return self.is_current() and not resource.is_own
+
+    async def read_listing[R](self, read: Read[R]) -> R:
+        if not self._records(read.resource):
+            return await read.fetch()
+        name, link = self.name(f"list {digest(read.query):015x} of {read.resource.name}", "")
         if link is None:
-            return await read()
+            return await read.fetch()
         fresh: list[R] = []
 
         async def call(step: StepScope) -> bytes:
             self.scope.link_soon(name, link)
             step.note_read()
-            fresh.append(await read())
+            fresh.append(await read.fetch())
             with suppress(UsageError):  # what the journal cannot take must not fail the run
                 data = codec.encode_value(pack(fresh[-1]))
                 return data if len(data) <= LISTING_BYTES_MAX else b""
@@ -156,27 +151,23 @@ class BodyCalls(IdempotentAttempt):
         data = await self.scope.record(name, call, is_implicit=True)
         if fresh:
             return fresh[-1]
-        return unpack(codec.decode_value(data)) if data else await read()
+        return unpack(codec.decode_value(data)) if data else await read.fetch()
 
-    def intercept_read(
-        self, handle: object, key: str, read: Callable[[], Awaitable[Any]], missing: object
-    ) -> Awaitable[Any] | None:
-        if not self.is_current() or not (where := _where(handle)):
+    def read_key(self, read: Read[Any], missing: object) -> Awaitable[Any] | None:
+        if not self._records(read.resource):
             return None
-        name = READ + self.scope.matcher.position(_label(f"{where} {key}"))
-        return self._read(name, (where, key), read, missing)
+        name = READ + self.scope.matcher.position(_label(f"{read.resource.name} {read.query}"))
+        return self._read(name, read, missing)
 
-    async def _read(
-        self, name: str, what: tuple[str, str], read: Callable[[], Awaitable[Any]], missing: object
-    ) -> Any:
+    async def _read(self, name: str, read: Read[Any], missing: object) -> Any:
         if (row := self.scope.rows.get(name)) is not None:
             return unpack(codec.decode_value(row.value)) if row.value else missing
         with first_write_wins():  # outside this attempt, the read is an ordinary one
-            result = await read()
+            result = await read.fetch()
         if self._reads_bytes < READS_BYTES_MAX:
             data = b"" if result is missing else codec.encode_value(pack(result))
             if len(data) <= VALUE_BYTES_MAX:
-                self._reads[what][name] = StepRow(0, 0, 0, "", data)
+                self._reads[read.resource.name, read.query][name] = StepRow(0, 0, 0, "", data)
                 self._reads_bytes += len(data) + READ_ROW_BYTES
         return result
 
@@ -197,11 +188,3 @@ class BodyCalls(IdempotentAttempt):
 
 def _label(recipient: str) -> str:
     return ascii(recipient)[1:-1][:200]
-
-
-def _where(handle: Any) -> str:
-    """Return the name of a namespace, store, log or topic, or "" if it is quorate's own."""
-    where = getattr(handle, "_ns", None) or getattr(handle, "name", "kv")
-    is_kv = hasattr(handle, "_ns")
-    is_own = where.startswith(RESERVED_PREFIXES) if is_kv else INTERNAL_STORE.fullmatch(where)
-    return "" if is_own else where

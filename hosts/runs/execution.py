@@ -27,7 +27,6 @@ from quorate.core.version import CALL_RULES_VERSION
 from quorate.hosts.agents.model.classes import CodeNeed
 from quorate.hosts.agents.model.envelope import decode_call, error_parts
 from quorate.hosts.agents.model.log_context import belong_to, working
-from quorate.hosts.agents.model.repeated_attempts import intercept
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.reminders.retries import describe_error
 from quorate.hosts.runs.call_matcher import last_reads
@@ -262,7 +261,7 @@ class RunExecution:
                 await self._work.children.resume_started()
             body.events = partial(self._open_events, copy_context())
         around = working(activation, f"{run.method} run", run.carried, self.id)
-        token = begin_background(self._group.rng, None, intercept)
+        token = begin_background(self._group.rng)
         ended = body.start(activation.agent, around)
         end_background(token)
         self.on_notification()

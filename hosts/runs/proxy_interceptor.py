@@ -14,9 +14,9 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.calls.background_calls import until_answered
+from quorate.core.calls.caller import note_error_handling
 from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.errors import RunStarted
-from quorate.core.group.fingerprints import note_error_handling
 from quorate.core.system.fence import refuse_if_lost
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, To

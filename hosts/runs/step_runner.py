@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.calls.background_calls import begin_background, end_background
+from quorate.core.calls.caller import calling_as, current_caller
 from quorate.core.calls.retry_policy import after_failure, retry_after_s
 from quorate.core.errors import (
     Cancelled,
@@ -22,7 +23,6 @@ from quorate.core.errors import (
     Timeout,
     Unavailable,
 )
-from quorate.core.group.fingerprints import attempting, current_attempt
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.system.tasks import resolve, shield
 from quorate.core.telemetry import tracing
@@ -30,7 +30,7 @@ from quorate.hosts.agents.model.doubt_records import WorkId
 from quorate.hosts.agents.model.durable import answer_methods, request_id
 from quorate.hosts.agents.model.envelope import UNDO_WAITS, error_parts, shortened_trace, writable
 from quorate.hosts.agents.model.log_context import working
-from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, intercept
+from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt
 from quorate.hosts.agents.model.retried_attempt import RetriedAttempt
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.state.reads import current_reads, out_of_reach
@@ -393,13 +393,13 @@ class StepRunner:
         tokens = (
             *(current_run.set(None), current_voice.set(voice.emit), request_id.set(id_)),
             current_step.set((self.children, job, voice, current_turn.get())),
-            current_attempt.set(attempt),
+            current_caller.set(attempt),
             current_reads.set(reads),
             step_owner.set(None if job.call.is_internal else self._activation),
         )
         turn_s = self._activation.cls.cls.turn_timeout_s if stop is None else None
         limit_s = (timeout_s or turn_s) if retry else None
-        token = begin_background(self._group.rng, limit_s, intercept)
+        token = begin_background(self._group.rng, limit_s)
         on_loop = stop is None or needs_loop(fn, args)
         is_kept = job.call.finishes_for_undo if on_loop else undo is not None
         job.may_finish = job.call.finishes or (is_kept and stop is not None)
@@ -456,7 +456,7 @@ class StepRunner:
         try:
             with (
                 working(self._activation, what, tracing.capture(), id_, "internal"),
-                attempting(attempt),
+                calling_as(attempt),
             ):
                 async with limit:
                     return await work

@@ -25,8 +25,8 @@ from quorate.core.calls.background_calls import (
     forget_earlier_turns,
     wait_for_earlier_turns,
 )
+from quorate.core.calls.caller import note_error_handling
 from quorate.core.errors import OutcomeUnknown, QuorateError, Stopped, UsageError
-from quorate.core.group.fingerprints import note_error_handling
 from quorate.core.system.fence import (
     Grant,
     add_grant,

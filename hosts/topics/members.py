@@ -16,7 +16,6 @@ from quorate.core.system.clock import NO_TIMER
 from quorate.core.system.tasks import start_task
 from quorate.core.telemetry import tracing
 from quorate.hosts.agents.model.doubt_records import DOUBTS
-from quorate.hosts.agents.model.repeated_attempts import intercept
 from quorate.hosts.agents.model.retried_attempt import DoubtfulRepeat, RetriedAttempt
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.attempts import FailedAttempt
@@ -165,7 +164,7 @@ class Member:
             with tracing.resumed(row.carried, f"topic {row.topic}"):
                 async with limit:
                     # In its own task: a failed task group leaves its task marked as cancelling.
-                    token = begin_background(self._transport.rng, self.timeout_s, intercept)
+                    token = begin_background(self._transport.rng, self.timeout_s)
                     call = _call(handle, row, work)
                     self._handler = start_task(asyncio.get_running_loop(), call)
                     end_background(token)

@@ -11,10 +11,12 @@ from typing import Any, Self, TypeForm, Unpack
 from quorate.consistency.store.options import UpdateOptions
 from quorate.consistency.store.receipts import Receipt
 from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
-from quorate.core.calls.background_calls import call_context, resend, wait_for_earlier_turns
+from quorate.core.calls.background_calls import call_context, wait_for_earlier_turns
+from quorate.core.calls.caller import Effect, perform
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import Retry, retry_of
 from quorate.core.errors import LimitExceeded, Unreadable, UsageError, WrongType
+from quorate.core.group.namespaces import named_resource
 from quorate.core.group.transport import GroupTransport
 from quorate.core.system.fence import write_in_flight
 from quorate.core.values import typed
@@ -100,7 +102,11 @@ class Topic[T]:
                 message was published.
         """
         if call_context.get():
-            return await resend(self.publish, subject, value, **update)
+            topic = named_resource(self.name)
+            content = subject, value
+            return await perform(
+                Effect("publish", topic, content, update, self.publish, self._group)
+            )
         if acting_instance.get():
             refuse_if_replaced()
         if self.name == rows.OWN_TOPIC:

@@ -5,8 +5,8 @@ import pytest
 import quorate
 from quorate import Then, put
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.calls.caller import Caller, calling_as
 from quorate.core.group import idempotency
-from quorate.core.group.fingerprints import Attempt, attempting
 from quorate.core.version import COMMAND_VERSION_MIN
 from quorate.hosts.queues import queue
 from tests.async_tests import run_test
@@ -81,13 +81,13 @@ async def test_an_equal_repeat_matches_across_releases(old, limit):
 async def test_only_another_attempt_of_the_same_work_may_change_the_value(limit):
     async with VirtualCluster.local(1, command_version_max=limit, **FAST) as cluster:
         host = cluster.hosts["a"]
-        with attempting(Attempt("work")):
+        with calling_as(Caller("work")):
             assert not await refused(host, 1, 60)
             assert await refused(host, 2, 60) == set(WRITES)
-        with attempting(Attempt("work")):
+        with calling_as(Caller("work")):
             assert not await refused(host, 2, 50)
-        with attempting(Attempt("other work")):
+        with calling_as(Caller("other work")):
             assert await refused(host, 2, 50) == set(WRITES)
-        with attempting(Attempt("other work")):
+        with calling_as(Caller("other work")):
             in_the_log = {"put", "cas", "txn", "increment"}  # these wait for the switch
             assert await refused(host, 1, 50) == (in_the_log if limit else set())

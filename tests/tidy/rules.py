@@ -132,7 +132,7 @@ SHELLS: dict[str, str] = {
     "core/system/fence.py": "writes and releases wait for each other, also across threads",
     "core/system/time_slicing.py": "yields to the event loop",
     "core/group/batching.py": _CALLERS,
-    "core/group/fingerprints.py": "numbers the attempts of each event loop",
+    "core/calls/caller.py": "numbers the attempts of each event loop",
     "core/group/task_set.py": "creates and cancels background tasks",
     "core/group/command_versions.py": "waits for the switch that an operator has asked for",
     "core/system/forks.py": "descriptors, and the epoll of the loop",

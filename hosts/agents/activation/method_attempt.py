@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from quorate.core.calls.background_calls import (
-    InterceptingGate,
     call_context,
     end_background,
     until_answered,
@@ -20,7 +19,7 @@ from quorate.core.machine import commands
 from quorate.core.system.fence import unfenced
 from quorate.core.values import codec
 from quorate.hosts.agents.model.message import OWNER
-from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, Recipient, intercept
+from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, Recipient
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -44,7 +43,8 @@ class MethodAttempt(IdempotentAttempt):
 
     async def follow_method(self, method: Awaitable[Any]) -> Any:
         """Return the method's result, and note its writes to `kv` and stores, or its failure."""
-        token = call_context.set(InterceptingGate(intercept, call_context.get()))
+        # With a gate in the context, a write is an `Effect`.
+        token = call_context.set(call_context.get() or self._activation.outbox)
         try:
             return await method
         except Exception as error:

@@ -12,6 +12,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any, cast
 
 from quorate.core.calls.background_calls import call_context
+from quorate.core.calls.caller import Caller, calling_as, current_caller
 from quorate.core.errors import OutcomeUnknown
 from quorate.core.group import fingerprints
 from quorate.core.group.borrowed_claims import borrowed_fence, check_claims
@@ -287,7 +288,7 @@ def _attempt_of(activation: Activation, options: dict[str, Any]) -> AbstractCont
         return MethodAttempt(activation, options)
     if GUARANTEED not in options or "request_id" in options:
         return nullcontext()
-    return fingerprints.attempting(fingerprints.Attempt(activation.name, options[GUARANTEED]))
+    return calling_as(Caller(activation.name, options[GUARANTEED]))
 
 
 async def run_method(
@@ -364,7 +365,7 @@ async def run_method(
 
 
 def _method_attempt() -> MethodAttempt:
-    return cast(MethodAttempt, fingerprints.current_attempt.get())
+    return cast(MethodAttempt, current_caller.get())
 
 
 def _has_effect(turn: Turn) -> bool:

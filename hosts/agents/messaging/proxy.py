@@ -7,8 +7,8 @@ from typing import Any
 
 from quorate.consistency.guarantees.levels import PlainLevel
 from quorate.core.calls.background_calls import call_context
+from quorate.core.calls.caller import current_caller
 from quorate.core.errors import RunStarted, UsageError
-from quorate.core.group.fingerprints import current_attempt
 from quorate.core.system.fence import refuse_if_lost
 from quorate.core.values.typed.results import ANSWER
 from quorate.hosts.agents.messaging.invocation import Invocation, To, deadline_in, with_time_left
@@ -123,7 +123,7 @@ class Tells(_Names):
 
         def send(*args: Any, **kwargs: Any) -> None:
             refuse_if_lost(calls.cluster)
-            if current_attempt.get() or calls.interceptor.is_in_run():
+            if current_caller.get() or calls.interceptor.is_in_run():
                 to = To(calls, name, method, options)
                 if calls.interceptor.tell_once(to, args, kwargs, durable=_is_durable(to, cls)):
                     return
@@ -149,7 +149,7 @@ class Asks(_Names):
                 if handle:
                     return Pending(handle)
             # Nobody may await this call, so `AskRetries` must resend it.
-            is_background = call_context.get() or current_attempt.get()
+            is_background = call_context.get() or current_caller.get()
             sent = {**RESEND_REFUSALS, **(options or {})} if is_background else options
             return Pending(calls.ask(name, method, args, kwargs, sent))
 
@@ -180,7 +180,7 @@ class AgentProxy(_Names):
             calls, name, method, options = to
             if options and "delivery" in options and interceptor.is_recorded_ask(options):
                 return await interceptor.ChildCall(to, args, kwargs, known, detached=False)
-            if call_context.get() or current_attempt.get():
+            if call_context.get() or current_caller.get():
                 return await Invocation(to, args, kwargs)
             deadline = deadline_in(options) if options else None
             message = calls.ask(name, method, args, kwargs, options)

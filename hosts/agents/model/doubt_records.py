@@ -7,9 +7,9 @@ with them. `retried_attempt.py` writes it, and an operator's retry adds a choice
 from dataclasses import astuple, dataclass, field
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Self
 
+from quorate.core.calls.caller import Caller, calling_as, digest
 from quorate.core.coordination.kv import KV
 from quorate.core.errors import Refused, UsageError
-from quorate.core.group.fingerprints import Attempt, attempting, digest
 from quorate.core.group.namespaces import RECEIPTS
 from quorate.core.values import codec
 
@@ -101,7 +101,7 @@ async def choose_delivery(
             f'delivery= must be "exactly_once" or "at_least_once", not {delivery!r:.60}'
         )
     receipts = KV(transport, RECEIPTS)
-    with attempting(Attempt()):  # a body must not record these calls
+    with calling_as(Caller()):  # a body must not record these calls
         records = await receipts.range(_prefix(name), timeout=timeout)
         stored = {record.key: Doubts(*record.value[:5]) for record in records}
         if not (stopped := [key for key in stored if stored[key].has_stopped]):

@@ -13,7 +13,7 @@ from typing import Any
 
 from quorate.core.calls.acting_instance import acting_instance
 from quorate.core.calls.background_calls import call_context
-from quorate.core.group.fingerprints import Attempt, current_attempt
+from quorate.core.calls.caller import Caller, current_caller
 from quorate.core.telemetry import tracing
 from quorate.hosts.agents.model.durable import request_id
 
@@ -28,8 +28,8 @@ def belong_to(activation: Any) -> None:
         request_id.set("")
     if call_context.get():
         call_context.set(None)
-    if current_attempt.get():
-        current_attempt.set(None)
+    if current_caller.get():
+        current_caller.set(None)
     acting_instance.set(activation)
     _acting.set((activation.name, activation.host_id))
 
@@ -52,7 +52,7 @@ def working(
         }
 
     token = request_id.set(id_)
-    attempt = current_attempt.set(Attempt(activation.name, id_) if id_ else None)
+    attempt = current_caller.set(Caller(activation.name, id_) if id_ else None)
     try:
         name = what and f"{activation.cls.cls.__name__}.{what}"
         with tracing.handling(carried, name, kind, about):
@@ -60,7 +60,7 @@ def working(
     finally:
         with suppress(ValueError):  # closed from another context
             request_id.reset(token)
-            current_attempt.reset(attempt)
+            current_caller.reset(attempt)
 
 
 @cache

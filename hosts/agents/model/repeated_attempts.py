@@ -14,15 +14,10 @@ from contextlib import suppress
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self
 
-from quorate.core.calls.background_calls import resend, until_answered
+from quorate.core.calls.background_calls import until_answered
+from quorate.core.calls.caller import Caller, Effect, calling_as, current_caller
 from quorate.core.errors import QuorateError, RunStarted
-from quorate.core.group.fingerprints import (
-    UNKNOWN_CALLER,
-    Attempt,
-    attempting,
-    current_attempt,
-    reuse_error,
-)
+from quorate.core.group.fingerprints import UNKNOWN_CALLER, reuse_error
 from quorate.core.group.namespaces import RECEIPTS
 from quorate.core.machine import commands
 from quorate.core.machine.machine import Machine
@@ -40,18 +35,13 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("quorate.agents")
 
-WRITES: Final = (
-    *("put", "delete", "delete_prefix", "cas", "update", "increment", "extend", "txn"),
-    *("operate", "append", "publish"),
-)
-"""The methods of `kv`, stores, event logs and topics that have an effect."""
 DISTINCT_CALLS_MAX: Final = 1_000_000
 """The calls of an attempt that goes on beyond this are ordinary ones, or it would fill the disk."""
 RELEASE_AFTER_S: Final = 15.0
 """How long a request ID outlasts its receipt, in case an earlier attempt's copy is on its way."""
 
 Options = dict[str, Any]
-Effect = Callable[[str], Awaitable[Any]]
+UnderId = Callable[[str], Awaitable[Any]]
 """Makes a call under the given request ID."""
 
 
@@ -99,7 +89,7 @@ def arguments_digest(args: tuple[Any, ...], kwargs: Mapping[str, Any], method: s
 
 def idempotent_attempt(options: Mapping[str, Any] | None = None) -> IdempotentAttempt | None:
     """Return the attempt that makes a call, unless the call's options name a weaker delivery."""
-    work = current_attempt.get()
+    work = current_caller.get()
     if not isinstance(work, IdempotentAttempt) or not work.is_current():
         return None
     return None if options and options.get("delivery") not in (None, "exactly_once") else work
@@ -111,16 +101,8 @@ def note_named_message(recipient: Recipient) -> None:
         work.on_named_message(recipient)
 
 
-def intercept(
-    call: Callable[..., Any], args: tuple[Any, ...], options: Options
-) -> Awaitable[Any] | None:
-    """Show a write or a publish to the attempt that makes it: see `Intercept`."""
-    work = idempotent_attempt() if getattr(call, "__name__", "") in WRITES else None
-    return None if work is None else work.intercept(call, args, options)
-
-
-class IdempotentAttempt(Attempt):
-    """One attempt. Within its `with` block, it is the `current_attempt`.
+class IdempotentAttempt(Caller):
+    """One attempt. Within its `with` block, it is the `current_caller`.
 
     Args:
         owner: See `OWNER`.
@@ -132,7 +114,7 @@ class IdempotentAttempt(Attempt):
     is_over = False
     """Its calls are then ordinary ones. A failed attempt is not over, because its thread may go
     on beside the next attempt."""
-    _outer: Attempt | None = None
+    _outer: Caller | None = None
     _progress = ""
 
     def __init__(self, owner: str, part: object) -> None:
@@ -146,14 +128,14 @@ class IdempotentAttempt(Attempt):
         self._contents: dict[tuple[str, str], str] = {}
 
     def __enter__(self) -> Self:
-        self._outer = current_attempt.get()
-        current_attempt.set(self)
+        self._outer = current_caller.get()
+        current_caller.set(self)
         return self
 
     def __exit__(self, error_class: object, *_: object) -> None:
         self.is_over |= error_class is None
-        if current_attempt.get() is self:  # a coroutine can be closed from another context
-            current_attempt.set(self._outer)
+        if current_caller.get() is self:  # a coroutine can be closed from another context
+            current_caller.set(self._outer)
 
     def is_current(self) -> bool:
         """Return False in a task that has outlived the attempt, or belongs to another turn."""
@@ -244,7 +226,7 @@ class IdempotentAttempt(Attempt):
 
     # --- tells ------------------------------------------------------------------------------------
 
-    def tell(self, recipient: Recipient, content: str, store: Effect) -> None:
+    def tell(self, recipient: Recipient, content: str, store: UnderId) -> None:
         """Start to store a tell. `store` gets the key of its receipt, and says if it was new."""
         id_ = self._claim(recipient, content)
 
@@ -278,7 +260,7 @@ class IdempotentAttempt(Attempt):
     # --- puts and publishes -----------------------------------------------------------------------
 
     async def once(
-        self, transport: GroupTransport, recipient: Recipient, content: str, effect: Effect
+        self, transport: GroupTransport, recipient: Recipient, content: str, effect: UnderId
     ) -> Any:
         """Make a call, unless an earlier attempt has, and return its first result."""
         id_ = self._claim(recipient, content)
@@ -296,7 +278,7 @@ class IdempotentAttempt(Attempt):
         transport: GroupTransport,
         recipient: Recipient,
         content: str,
-        effect: Effect,
+        effect: UnderId,
     ) -> Any:
         """Like `once`, but the program's own ID identifies the call, if it has one.
 
@@ -313,7 +295,7 @@ class IdempotentAttempt(Attempt):
         return result
 
     async def _with_receipt(
-        self, transport: GroupTransport, id_: str, effect: Effect
+        self, transport: GroupTransport, id_: str, effect: UnderId
     ) -> tuple[Any, bool]:
         """Return the result, and whether a receipt had it.
 
@@ -328,45 +310,36 @@ class IdempotentAttempt(Attempt):
             release_soon(transport, id_)
         return result, False
 
-    def call_as(self, options: Mapping[str, Any]) -> Attempt:
+    def call_as(self, options: Mapping[str, Any]) -> Caller:
         """Return the attempt that makes a call itself. Only the program's own ID can be reused."""
-        return Attempt(caller=self.identify() if options.get("request_id") else UNKNOWN_CALLER)
+        return Caller(identity=self.identify() if options.get("request_id") else UNKNOWN_CALLER)
 
-    def intercept(
-        self, call: Callable[..., Any], args: tuple[Any, ...], options: Options
-    ) -> Awaitable[Any] | None:
+    def perform(self, effect: Effect) -> Awaitable[Any]:
         """Publish once. A weak publish could be lost after its receipt, so it gets none."""
+        if not self.is_current():
+            return effect.make()
         self.has_effect = True
-        if call.__name__ != "publish" or self.leaves_to_turn():
-            return None
-        topic, values = handle_of(call, args)
-        recipient = Recipient(
-            f"publish {topic.name}", f"topic {topic.name!r}", "publish", is_plain(options)
-        )
+        if effect.transport is None or self.leaves_to_turn():
+            return effect.make()
+        name, options = effect.resource.name, effect.options
+        recipient = Recipient(f"publish {name}", f"topic {name!r}", "publish", is_plain(options))
         if options.get("consistency") not in (None, "strong"):
             self.on_named_message(recipient)
-            return None
-        named = {name: options[name] for name in ("subject", "value") if name in options}
-        content = arguments_digest(values, named, "publish")
-        effect = self._effect(call, args, options)
-        return self.once_under(options.get("request_id"), topic._group, recipient, content, effect)
+            return effect.make()
+        content = arguments_digest(effect.content, {}, effect.kind)
+        return self.once_under(
+            options.get("request_id"), effect.transport, recipient, content, self._under_id(effect)
+        )
 
-    def _effect(self, call: Callable[..., Any], args: tuple[Any, ...], options: Options) -> Effect:
-        async def effect(id_: str) -> Any:
-            with attempting(self.call_as(options)):
-                named = {**options, "request_id": options.get("request_id") or id_}
-                return await resend(call, *args, **named)
+    def _under_id(self, effect: Effect) -> UnderId:
+        async def make(id_: str) -> Any:
+            with calling_as(self.call_as(effect.options)):
+                return await effect.make(request_id=effect.options.get("request_id") or id_)
 
-        return effect
-
-
-def handle_of(call: Callable[..., Any], args: tuple[Any, ...]) -> tuple[Any, tuple[Any, ...]]:
-    """Return the object of a bound or unbound method's call, and the other arguments."""
-    handle = getattr(call, "__self__", None)
-    return (args[0], args[1:]) if handle is None else (handle, args)
+        return make
 
 
-async def tracked(transport: GroupTransport, id_: str, effect: Effect) -> Any:
+async def tracked(transport: GroupTransport, id_: str, effect: UnderId) -> Any:
     """Make a call whose request ID can be released. A refusal is not kept for the next attempt."""
     transport.once.tracker.track(id_, is_remote=True)
     try:
