@@ -168,7 +168,7 @@ class IdempotentProposer:
         forms = [fingerprint]
         if fingerprint and timeless is not None:
             # Only the plain form lets another attempt of the same work change the arguments.
-            forms = [with_timeless(fingerprint, fingerprints.digest(timeless))]
+            forms = [with_timeless(fingerprint, digest(timeless))]
             forms += [fingerprint] * (len(fingerprint) == 3 * DIGEST_BYTES)
         key, shape = key_of(scope, name), op if shape is None else shape
         onces = [commands.once(key, shape, command, form) for form in forms]

@@ -14,7 +14,7 @@ from typing import Any, Final, Literal, TypedDict, Unpack
 
 from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.calls.background_calls import call_context, wait_for_earlier_turns
-from quorate.core.calls.caller import Resource, current_caller, read_listing
+from quorate.core.calls.caller import Resource, current_caller, digest, read_listing
 from quorate.core.calls.pagination import PAGE_ROWS, Page, Pages
 from quorate.core.calls.retry import OutcomeTracker, Retry, retry_of
 from quorate.core.errors import (

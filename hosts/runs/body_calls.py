@@ -12,7 +12,7 @@ Otherwise a replay would see that write too early, and take another path.
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from itertools import batched, starmap

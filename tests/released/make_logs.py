@@ -14,7 +14,7 @@ from datetime import datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
-from quorate.core.group.fingerprints import digest
+from quorate.core.calls.caller import digest
 from quorate.core.machine import commands, ops
 from quorate.core.machine.agents import agent_commands
 from quorate.core.machine.jobs import job_commands as jobs
