@@ -33,7 +33,6 @@ from quorate.core.errors import (
     QuorateError,
     Timeout,
 )
-from quorate.core.group.borrowed_claims import is_clean, release_key
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.wait_queue import ClaimId, Kind
 from quorate.core.machine import argument_checks, commands, locks, results
@@ -43,6 +42,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord, LockRecord
 from quorate.core.system.fence import ENDED, LOST, Grant, add_grant, remove_grant
 from quorate.core.system.tasks import resolve, shield
+lazy from quorate.core.group.borrowed_claims import is_clean, release_key
 
 Release = asyncio.Task[results.Result | None]
 """Ends with the result of a release, or with None if the group has not applied it."""

@@ -5,17 +5,25 @@ any is unfinished, the release has a request ID, so the group records its result
 hour. A claim whose recorded release was clean no longer fences anything.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from quorate.core.group.idempotency import key_of
 from quorate.core.machine import results
 from quorate.core.system.fence import ENDED, Fence, Grant, current_fence
 
 if TYPE_CHECKING:
-    from quorate.core.group.group import Group
     from quorate.core.machine.machine import Machine
 
 SCOPE: Final = "released"
+
+
+class Member(Protocol):
+    """The part of `Group` that this module uses."""
+
+    @property
+    def machine(self) -> Machine: ...
+    def group_id(self) -> str: ...
+    async def read_point(self, level: str, timeout: float | None) -> Machine: ...
 
 
 def release_key(claim: bytes) -> bytes:
@@ -51,7 +59,7 @@ def borrowed_fence() -> Fence | None:
 
 
 async def check_claims(
-    group: Group, fence: Fence | None, level: str, timeout: float | None
+    group: Member, fence: Fence | None, level: str, timeout: float | None
 ) -> None:
     """Raise `LockLost` unless the claims of a fence are held, or were released, in this state.
 

@@ -339,6 +339,13 @@ def drop_holds() -> None:
             remove_grant(grant)
 
 
+def without_holds() -> AbstractContextManager[object]:
+    """Run a block without the grants of `acquire`, because its write names a token itself."""
+    fence = current_fence.get()
+    grants = fence and tuple(grant for grant in fence.grants if grant.holder is None)
+    return fenced_by(Fence(grants, fence.pinned) if fence and grants else None)
+
+
 def adopt_holds(before: Fence | None, context: Context) -> None:
     """Repeat the `acquire` or `release` of a call that ran in a copy of the current context."""
     after = context.get(current_fence)

@@ -8,6 +8,7 @@ import asyncio
 import sys
 import threading
 from collections.abc import Callable
+from contextlib import nullcontext
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
@@ -18,6 +19,7 @@ from quorate.core.coordination.leases import TTL_MIN_S, Leases
 from quorate.core.errors import ConfigError, UsageError
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.system import platform
+from quorate.core.system.fence import without_holds
 from quorate.core.system.lazy_imports import load_deferred_imports
 from quorate.core.system.tasks import run_to_completion
 from quorate.hosts.agents.model.log_context import label_log_records
@@ -252,11 +254,13 @@ class RemoteClient(Client):
         link, once = self._parts.link, self._parts.transport.once
         declared = table.callable_by_name(operation)
         send = link.change if declared.writes else link.read
-        return await once.again(
-            lambda left_s: send(table.WIRE_PREFIX + operation, left_s, request_id, fields),
-            timeout=declared.timeout_s if timeout is None else timeout,
-            request_id=request_id,
-        )
+        names_token = fields.get("token") and (fields.get("lock") or fields.get("election"))
+        with without_holds() if names_token else nullcontext():
+            return await once.again(
+                lambda left_s: send(table.WIRE_PREFIX + operation, left_s, request_id, fields),
+                timeout=declared.timeout_s if timeout is None else timeout,
+                request_id=request_id,
+            )
 
     def statistics(self) -> dict[str, Any]:
         return {**self._parts.link.statistics(), "leases": self.leases.statistics()}

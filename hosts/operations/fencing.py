@@ -19,7 +19,14 @@ lazy from quorate.core.coordination.holders import holding
 lazy from quorate.core.machine import argument_checks, locks
 lazy from quorate.core.machine.claim_checks import encode_claim
 lazy from quorate.core.machine.machine import Machine
-lazy from quorate.core.system.fence import LOST, Fence, Grant, current_fence, fenced_by
+lazy from quorate.core.system.fence import (
+    LOST,
+    Fence,
+    Grant,
+    current_fence,
+    fenced_by,
+    without_holds,
+)
 
 FENCE_ARGUMENTS: Final = (
     ("--if-lock:lock", "--if-election:election"),
@@ -52,7 +59,9 @@ async def fence_of(
     name = request.lock or request.election or ""
     group = call.group
     argument_checks.name(name)
-    if (outer := current_fence.get()) and outer.current(group):
+    with without_holds():
+        outer = current_fence.get()
+    if outer and outer.current(group):
         # A client would take a refusal for the loss of its own lock.
         raise UsageError(f"this write is fenced by its block, so it cannot also name a {kind}")
     grant = Grant(LOST, f"{kind} {name!r} with token {request.token}", group)

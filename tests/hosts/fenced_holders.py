@@ -13,6 +13,7 @@ from quorate import LockLost
 from quorate.core.group.borrowed_claims import release_key
 from quorate.core.system.fence import current_fence
 from tests.core.coordination.fence_support import WEAK_WRITES, WRITES, deafen, lost_context, revoke
+from tests.hosts.runs.hosts import pause
 
 GATES = {}
 """Key -> (set when its turn has started, set to let it continue)."""
@@ -246,7 +247,7 @@ async def a_refused_turn_fails_no_other(one, host):
             await entered.wait()
             await lose(lock, host)
     after = [account.ask.put("after"), account.ask.get("fenced")]
-    await asyncio.sleep(0.1)
+    await pause(0.1)
     go.set()
     with pytest.raises(LockLost):
         await fenced
@@ -321,7 +322,7 @@ async def a_turn_outlives_its_cancelled_ask_and_the_release(one, host):
             if key == "cancelled":
                 asking.cancel()
             await asyncio.gather(asking, return_exceptions=True)
-        await asyncio.sleep(1)
+        await pause(1)
         go.set()
         assert await account.get(key) == 1, "refused after a clean release"
 
@@ -334,7 +335,7 @@ async def the_ask_of_a_turn_outlives_the_release(one, host):
             with suppress(ValueError):
                 await account.leave_ask(key, raises)
             await entered.wait()
-        await asyncio.sleep(1)
+        await pause(1)
         go.set()
         await account.join()
 
@@ -372,7 +373,7 @@ async def a_release_is_recorded_only_while_an_ask_needs_it(one, host):
     go.set()
     await pending
     for _ in range(100):
-        await asyncio.sleep(0.1)
+        await pause(0.1)
         if not await is_recorded():
             return
     pytest.fail("the record of a release was kept")

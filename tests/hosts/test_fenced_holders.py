@@ -18,6 +18,7 @@ from quorate.hosts.runs import local_runs
 from tests.async_tests import run_test
 from tests.hosts import fenced_holders as scenarios
 from tests.hosts.fenced_holders import gate, start
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST
 
 pytestmark = pytest.mark.slow
@@ -97,7 +98,7 @@ async def test_a_paused_holder_does_not_follow_its_successor(count, name):
     async def hold():
         async with holder.lock("l"):
             await holder.agents.get(name).put("first")
-            await asyncio.sleep(1)
+            await pause(1)
             await holder.agents.get(name).put("late")
 
     async with VirtualCluster.local(count, **FAST) as cluster:
@@ -105,7 +106,7 @@ async def test_a_paused_holder_does_not_follow_its_successor(count, name):
         await start(host, host)
         late = asyncio.create_task(hold())
         cluster.loop.processes.give(late, cluster.loop.processes.of(holder))
-        await asyncio.sleep(0.5)
+        await pause(0.5)
         cluster.world.machines[holder.id].pause()
         async with successor.lock("l"):
             await successor.agents.get(name).put("second")
@@ -143,7 +144,7 @@ async def test_a_holder_may_die_after_its_release(monkeypatch, has_room):
             await entered.wait()
         await cluster.kill(holder)
         async with host.lock("l", timeout=5):
-            await asyncio.sleep(3)
+            await pause(3)
         go.set()
         pending.cancel()
         assert await host.agents.get("account").get("k") == (1 if has_room else None)
