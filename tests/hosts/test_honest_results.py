@@ -6,7 +6,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.calls import pagination
 from quorate.core.coordination import kv_results, read_modify_write, txn
-from quorate.core.group import fingerprints
+from quorate.core.group import fingerprints, idempotency
 from quorate.core.values import conversion, typed
 from quorate.core.values.typed import defaults
 from tests.hosts import honest_results as checks
@@ -59,7 +59,7 @@ BUGS = {
     "lost fields": (checks.updates, typed, "read_for_update", forgetful),
     "shared default": (checks.updates, defaults, "deepcopy", lambda default: default),
     "omitted default": (checks.typed_values, conversion, "class_check", unchecked),
-    "no digest": (checks.reused_ids, fingerprints, "digest", lambda *_: bytes(8)),
+    "no digest": (checks.reused_ids, idempotency, "digest", lambda *_: bytes(8)),
     "ordered digest": (checks.reused_ids, fingerprints.codec, "canonical", lambda data: data),
     "no caller": (checks.retried_handlers, fingerprints, "caller", lambda: b""),
 }

@@ -5,7 +5,7 @@ import pytest
 import quorate
 from quorate.core.machine import kv
 from quorate.core.machine.expiry import ExpiryIndex
-from quorate.hosts.agents.model import repeated_attempts
+from quorate.hosts.runs.body_calls import BodyCalls
 from tests.core.coordination.support import on_three
 from tests.hosts.runs.hosts import pause
 
@@ -101,6 +101,6 @@ async def test_a_replayed_run_does_not_extend_again(cluster, a, b):
 
 
 def test_injected_bug_a_run_does_not_record_an_extension(monkeypatch):
-    monkeypatch.setattr(repeated_attempts, "WRITES", ())
+    monkeypatch.setattr(BodyCalls, "perform", lambda _, effect: effect.make())
     with pytest.raises(quorate.QuorateError):
         test_a_replayed_run_does_not_extend_again()
