@@ -666,8 +666,8 @@ def _of_stalled_work(stalled: dict[str, Any]) -> Iterator[DetectedProblem]:
         what = f"{_count(count, 'run')} {'is' if count == 1 else 'are'} suspended"
         remedy = (
             "Deploy code that can replay a suspended run, and it resumes automatically; or end "
-            "it with `quorate run cancel ID`. `quorate run list --status suspended` lists them "
-            "all."
+            "it with `quorate run cancel ID`. If only arguments differ, `quorate run retry ID` "
+            "keeps the recorded results. `quorate run list --status suspended` lists them all."
         )
         examples = _examples(stalled["examples"], count)
         yield DetectedProblem("runs_suspended", [], what, remedy, examples)

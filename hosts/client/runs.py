@@ -89,7 +89,7 @@ class RemoteRunHandleService:
         note = heard.get("answer_note", "") if isinstance(heard, dict) else ""
         return with_note(value, note)
 
-    async def send(self, name: str, value: bytes, change: WriteKeywords) -> None:
+    async def send(self, name: str, value: bytes, change: WriteKeywords, given: object) -> None:
         sent = EncodedValue(value)
         self.heard = await self._transport.write("run.send", self.id, name, sent, **change)
 

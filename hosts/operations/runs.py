@@ -520,7 +520,9 @@ async def retry(call: Call, request: RetryRun) -> Id:
     """Retry a run.
 
     A failed, cancelled or suspended run repeats the step that failed and those that were undone.
-    Returns 409 if the run is running or done.
+    Returns 409 if the run is running or done. It also does so without `step`, if steps finished
+    while the run handled its failure. A run that is suspended for other arguments goes on with its
+    recorded results.
     """
     run = require_etag(await find(call, request), request.etag)
     await run.retry(request.step, delivery=request.delivery, **call.change)

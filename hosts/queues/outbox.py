@@ -68,6 +68,7 @@ def committing_turn(delivery: str | None, jobs: Jobs) -> Turn | None:
 async def put_once(
     ref: QueueRef,
     values: Mapping[str, bytes],
+    given: Sequence[object],
     options: PutOptions,
     delivery: str | None,
     change: WriteKeywords,
@@ -78,6 +79,7 @@ async def put_once(
     Args:
         ref: The queue.
         values: The encoded values, by what follows the request ID in the IDs of their jobs.
+        given: The same values before they were encoded.
         options: The options of the jobs.
         delivery: What the caller has named.
         change: The caller's keywords.
@@ -93,7 +95,8 @@ async def put_once(
     recipient = Recipient(f"put into {ref.name}", f"queue {ref.name!r}", "put", is_plain)
 
     def plain_content() -> str:
-        return content_of("", [options.key], *map(codec.canonical, values.values()))
+        canonical = map(codec.canonical, values.values())
+        return content_of("", [options.key], *canonical, given=(given, {}))
 
     if delivery:
         note_named_message(recipient)
@@ -101,7 +104,9 @@ async def put_once(
             scope = None
     stored: list[Job[Any]] = []
     if delivery == "exactly_once" and scope is not None and scope.records("put"):
-        content = content_of(f"queue {ref.name!r}", [options.key, asked_id], *values.values())
+        content = content_of(
+            f"queue {ref.name!r}", [options.key, asked_id], *values.values(), given=(given, {})
+        )
         name = scope.name("put", content)
         id_ = await scope.put(name, content, change, put)
         children = scope.children

@@ -220,7 +220,7 @@ class Queue[V = Any]:
         if current_fence.get() is not None:
             put = partial(self._fenced, put)
         if current_caller.get() and (
-            jobs := await put_once(self._ref, {"": data}, options, delivery, change, put)
+            jobs := await put_once(self._ref, {"": data}, [value], options, delivery, change, put)
         ):
             return jobs[0]
         return await put(change)
@@ -343,15 +343,16 @@ class Queue[V = Any]:
             raise UsageError("put_many() takes a list of values; use put() for a single value")
         delay = zero_if_passed(delay)
         options = PutOptions(priority, delay, tracing.capture(), key, expires, self._rules or None)
+        given = list(values)
         data = [
             self._encoded(value, f"values[{at}] for queue {self.name!r}")
-            for at, value in enumerate(values)
+            for at, value in enumerate(given)
         ]
         by_suffix = {f":{at}": encoded for at, encoded in enumerate(data)}
         if (turn := committing_turn(delivery, self._jobs)) is not None:
             return await self._put_with(turn, by_suffix, options, delivery, change)
         put = partial(self._fenced, partial(self._put_many, data, options))
-        jobs = await put_once(self._ref, by_suffix, options, delivery, change, put)
+        jobs = await put_once(self._ref, by_suffix, [given], options, delivery, change, put)
         return jobs or await put(change)
 
     async def _put_many(

@@ -24,6 +24,7 @@ from quorate.core.group.fingerprints import first_write_wins
 from quorate.core.system.tasks import shield
 from quorate.core.values import codec
 from quorate.hosts.agents.model.argument_checksum import checksum
+from quorate.hosts.agents.model.argument_digests import Content
 from quorate.hosts.agents.model.repeated_attempts import (
     IdempotentAttempt,
     Recipient,
@@ -119,6 +120,8 @@ class BodyCalls(IdempotentAttempt):
             content = arguments_digest(values, {}, verb)
         except UsageError:  # a function, or the parts of a transaction
             content = str(checksum(values))
+        if verb == "extend":  # its other argument is a TTL, which a replay does not compare
+            content = Content.of(content, values[:1])
         key = values[0] if values and verb != "append" and type(values[0]) is str else ""
         write = self._under_id(effect)
 

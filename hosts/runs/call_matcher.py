@@ -1,8 +1,8 @@
 """Finds the record of a body's call that names no `delivery`. No I/O.
 
 A replay may take another path, after a deploy or an unrecorded read. So a call gets a record with
-equal content, if the body has not left that record behind. It gets one with other content, as for a
-UUID or a time, only at the very same place: see `HistoryPoint`.
+equal content, if the body has not left that record behind. A record with other content at the very
+same place shows that the call's arguments have changed: see `HistoryPoint`.
 """
 
 import sys
@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from quorate.hosts.agents.model.argument_digests import digests_in
 from quorate.hosts.runs.child_links import Link, link_of
 from quorate.hosts.runs.rows import LINK, OWN, StepRow, kind_of
 
@@ -48,7 +49,7 @@ class CallMatcher:
         scheduler: BodyScheduler,
         rows: Mapping[str, StepRow],
         retries: int,
-        on_other_content: Callable[[str], None],
+        on_other_content: Callable[[str, Link, str], None],
     ) -> None:
         self._history = history
         self._scheduler = scheduler
@@ -69,14 +70,19 @@ class CallMatcher:
         handling = type(error).__name__ if error else strand and strand.cleans_up
         return f"{label}#{strand.lineage.path(f'{label} {handling}')[0] if strand else 0:015x}"
 
+    def point(self) -> HistoryPoint:
+        """Return the point that the calling task has reached."""
+        history = self._history
+        strand = self._scheduler.current
+        is_clean_up = self._scheduler.is_handling() or bool(strand and strand.cleans_up)
+        return HistoryPoint(history.after_step, history.position, history.code, is_clean_up)
+
     def name(self, label: str, content: str) -> tuple[str, Link | None]:
         """Return the name of the next call, and its link unless the journal cannot take it."""
         history = self._history
-        strand = self._scheduler.current
-        is_clean_up = sys.exception() is not None or bool(strand and strand.cleans_up)
-        place = HistoryPoint(history.after_step, history.position, history.code, is_clean_up)
+        place = self.point()
         name = self.position(label)
-        name = self._with_content(name, content, place) or self._at_place(name, place)
+        name = self._with_content(name, content, place) or self._at_place(name, content, place)
         self._taken.add(name)
         if name in self._links:
             del self._untaken[self._links[name][0].content][name]
@@ -84,7 +90,9 @@ class CallMatcher:
             is_full = len(self._taken) > CALLS_MAX or self.result_bytes >= BYTES_MAX
             if is_full or history.is_catching_up:
                 return name, None
-        return name, Link(name, content, self._retries, place=list(place))
+        return name, Link(
+            name, content, self._retries, place=list(place), arguments=digests_in(content)
+        )
 
     def _with_content(self, position: str, content: str, now: HistoryPoint) -> str:
         names = self._untaken.get(content, {})
@@ -97,12 +105,14 @@ class CallMatcher:
                 return name
         return ""
 
-    def _at_place(self, name: str, now: HistoryPoint) -> str:
+    def _at_place(self, name: str, content: str, now: HistoryPoint) -> str:
         while name in self._taken or name in self._links:
             if name not in self._taken:
                 link, then = self._links[name]
                 if link.retries == self._retries and then.after_step >= now.after_step:
-                    self._on_other_content(name)
+                    self._on_other_content(name, link, content)
+                    break
+                if link.retries < self._retries and link.matches(content):
                     break
             name += "+"
         return name

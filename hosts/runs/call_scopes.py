@@ -8,7 +8,7 @@ content.
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextvars import ContextVar
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
@@ -18,10 +18,11 @@ from quorate.core.errors import QuorateError, UsageError
 from quorate.core.machine.large_values import size_of
 from quorate.core.values.codec import without_details
 from quorate.core.values.typed.details import plain_value
+from quorate.hosts.agents.model.argument_digests import Content, differ, digests_in
 from quorate.hosts.agents.model.durable import fitting_id, is_proxy_method
 from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.runs.call_matcher import CallMatcher
-from quorate.hosts.runs.child_links import Link, link_of
+from quorate.hosts.runs.child_links import Link, link_of, recipient_of
 from quorate.hosts.runs.children import Child, Children, Tell, WaitingStep
 from quorate.hosts.runs.concurrency_keys import holder_awaits
 from quorate.hosts.runs.old_runs import made_call_without_row
@@ -69,7 +70,7 @@ class Body(Protocol):
     async def step(self, name: str, call: StepCall, /) -> Any: ...
     def start_task(self, work: Coroutine[Any, Any, Any], /) -> asyncio.Task[Any]: ...
     def is_recorded(self, name: str, /) -> bool: ...
-    def warn_of_arguments(self, name: str, /) -> None: ...
+    def on_other_arguments(self, name: str, number: int | None, /) -> None: ...
     def check_call(self, name: str, function: Any, /, *args: Any, **kwargs: Any) -> None: ...
 
 
@@ -82,14 +83,21 @@ current_step: ContextVar[tuple[Children, RunningStep, StepOutput, Turn | None] |
 _HINT: Final = "Use quorate.patched() to add, remove or reorder calls"
 
 
-def content_of(recipient: str, options: list[object], *values: bytes) -> str:
-    """Return the `Link.content` of a call with these options and encoded arguments."""
+def content_of(
+    recipient: str,
+    options: list[object],
+    *values: bytes,
+    given: tuple[Sequence[Any], Mapping[str, Any]] | None = None,
+) -> str:
+    """Return the `Link.content` of a call with these options and encoded arguments.
+
+    `given` has the arguments before they were encoded. A `Content` as the only option has its own.
+    """
     hashes = [blake2b(without_details(value)).hexdigest() for value in values]
-    return f"{recipient} {digest(f'{options} {hashes}'):015x}"
-
-
-def _recipient(content: str) -> str:
-    return content.rpartition(" ")[0]
+    text = f"{recipient} {digest(f'{options} {hashes}'):015x}"
+    if given is not None:
+        return Content.of(text, (*options, *given[0]), given[1])
+    return options[0].renamed(text) if options and isinstance(options[0], Content) else text
 
 
 def current_scope() -> StepScope | BodyScope | None:
@@ -293,7 +301,7 @@ class BodyScope:
         self.moved_to: dict[str, str] = {}
         """`Link.moved_to` since the last `retry()`, by the name of the link."""
         self.matcher = CallMatcher(
-            body.history, body.sequencer.scheduler, rows, run.retries, body.warn_of_arguments
+            body.history, body.sequencer.scheduler, rows, run.retries, self._on_other_content
         )
         self._taken: set[str] = set()
         """The positions at which this execution has made calls."""
@@ -428,7 +436,7 @@ class BodyScope:
         if self._run.retries:
             name = self._moved_by_position.get(name) or self._name_after_retry(name, content)
         if self.children is not None:
-            self.children.paths[name] = path
+            self.children.places[name] = path, digests_in(content)
         link = self._link(name)
         if link is not None and link.content in self._unmatched:
             self._unmatched[link.content].discard(name)
@@ -443,11 +451,7 @@ class BodyScope:
             if name not in self.moved_to:
                 if link.retries == self._run.retries:
                     return name
-                # Only a child that is retried can take other arguments.
-                is_resumable = self.children is not None and self.children.is_resumable(link)
-                is_retried = is_resumable and not self._body.is_recorded(name)
-                is_retried &= _recipient(link.content) == _recipient(content)
-                if link.child and (link.content == content or is_retried):
+                if link.child and link.matches(content):
                     break
             name += "+"
         earlier = self._started_before_retry.get(content)
@@ -460,14 +464,22 @@ class BodyScope:
 
     def _check_changed(self, name: str, content: str, link: Link | None) -> None:
         """Suspend the run if a call without a matching link would be mistaken for another one."""
-        recipient = _recipient(content)
-        if link is not None and (recorded := _recipient(link.content)) != recipient:
+        recipient = recipient_of(content)
+        if link is not None and (recorded := recipient_of(link.content)) != recipient:
             self._suspend(f"it has called {recorded} at this point, not {recipient}")
         elif content in (self._displaced if link is None else self._unmatched):
             self._suspend(f"it has made the call {name!r} to {recipient} at another position")
         elif link is not None:
             self._displaced.add(link.content)
-            self._body.warn_of_arguments(name)
+            self._on_other_content(name, link, content)
+
+    def _on_other_content(self, name: str, link: Link, content: str) -> None:
+        if link.matches(content):
+            return
+        present = digests_in(content)
+        is_certain = link.arguments and present and differ(link.arguments, present)
+        number = row.number if (row := self.rows.get(name)) else self._history.position
+        self._body.on_other_arguments(name, number if is_certain else None)
 
     def _check_position(self, name: str, content: str, *, is_child: bool) -> None:
         """Keep a new call from starting in the place of a recorded child, or as a moved call.
@@ -587,7 +599,8 @@ class BodyScope:
 
     def tell(self, name: str, content: str, tell: Tell) -> None:
         if self.children is not None and self.begin_send(name):
-            self.children.tell(name, Link(name, content, self._run.retries), tell)
+            link = Link(name, content, self._run.retries, told_at=list(self.matcher.point()))
+            self.children.tell(name, link, tell)
 
 
 def _result_label(id_: str) -> str:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core.machine import commands
 from quorate.core.values import codec
+from quorate.hosts.agents.model.argument_digests import INCOMPLETE, differ, digests_in
 from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.agents.model.transactions import same_revision
 from quorate.hosts.runs.rows import (
@@ -69,10 +70,30 @@ class Link(NamedTuple):
     """The ID of the unrelated run that an ask has started."""
     place: list[Any] | None = None
     """Only for a body's plain call: see `call_matcher.HistoryPoint`."""
+    arguments: dict[int, int] | None = None
+    """Only for a body's call: see `argument_digests.py`."""
+    told_at: list[Any] | None = None
+    """Like `place`, for a body's `exactly_once` tell, which has no row of its own either."""
+
+    def matches(self, content: str) -> bool:
+        """Return whether a call is this one, apart from fields that a deploy has changed."""
+        if content == self.content:
+            return True
+        present = digests_in(content)
+        if self.arguments is None or present is None or INCOMPLETE in present:
+            return False
+        is_alike = recipient_of(content) == recipient_of(self.content)
+        return is_alike and not differ(self.arguments, present)
 
     def row(self) -> StepRow:
         """Return the link as a row of the journal."""
-        return StepRow(0, self.at_ms, 0, "", codec.encode_value(list(self)))
+        plain = self._replace(content=str(self.content))
+        return StepRow(0, self.at_ms, 0, "", codec.encode_value(list(plain)))
+
+
+def recipient_of(content: str) -> str:
+    """Return the first part of a `Link.content`."""
+    return content.rpartition(" ")[0]
 
 
 def link_of(row: StepRow | None) -> Link | None:

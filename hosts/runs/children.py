@@ -13,7 +13,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from quorate.core.calls.retry import Backoff
-from quorate.core.errors import Fenced, NotFound, RunStarted, Unavailable
+from quorate.core.errors import Fenced, NotFound, RunStarted, Unavailable, UsageError
 from quorate.core.group.fingerprints import UNKNOWN_CALLER
 from quorate.core.machine import commands
 from quorate.core.system.tasks import retrieve_error, shield, start_task
@@ -27,8 +27,8 @@ from quorate.hosts.runs import child_links
 from quorate.hosts.runs.child_links import Link
 from quorate.hosts.runs.old_runs import parent_matches
 from quorate.hosts.runs.retention import is_being_deleted
-from quorate.hosts.runs.retry_plan import retry_writes, steps_of
-from quorate.hosts.runs.reused_ids import refuse_reuse
+from quorate.hosts.runs.retry_plan import retry_refusal, retry_writes, steps_of
+from quorate.hosts.runs.reused_ids import has_other_arguments, refuse_reuse
 from quorate.hosts.runs.rows import (
     FOREVER_MS,
     LINK,
@@ -45,7 +45,6 @@ from quorate.hosts.runs.rows import (
 )
 from quorate.hosts.runs.step_gate import waiting_for
 from quorate.hosts.runs.watch import answer_of, find_run, wait_until
-from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX
 
 if TYPE_CHECKING:
     from quorate.core.machine.commands import Command
@@ -73,7 +72,7 @@ class Child(NamedTuple):
     agent: str = ""
     method: str = ""
     body: bytes = b""
-    """Its arguments. If empty, a retried child keeps the ones that it has."""
+    """Its arguments. A retried child keeps the ones that it has."""
     content: str = ""
     """See `Link.content`."""
     starts: Starts | None = None
@@ -115,8 +114,8 @@ class Children:
         """The last unfinished operation on each link."""
         self.moved_to: Mapping[str, str] = {}
         """`BodyScope.moved_to`, which grows as the body makes its calls."""
-        self.paths: dict[str, list[int] | None] = {}
-        """`Link.path` of the calls that the body has made, by name."""
+        self.places: dict[str, tuple[list[int] | None, dict[int, int] | None]] = {}
+        """`Link.path` and `Link.arguments` of the calls that the body has made, by name."""
 
     def is_own(self, calls: Calls) -> bool:
         """Return whether a proxy belongs to this host. Any other may lead to another cluster."""
@@ -133,7 +132,11 @@ class Children:
 
     async def keep_link(self, name: str, link: Link) -> None:
         """Store the link of a job or a message. Raises `Fenced`."""
-        await self.journal.keep_step(LINK + name, link._replace(path=self.paths.get(name)).row())
+        await self.journal.keep_step(LINK + name, self._placed(name, link).row())
+
+    def _placed(self, name: str, link: Link) -> Link:
+        path, arguments = self.places.get(name, (link.path, link.arguments))
+        return link._replace(path=path, arguments=arguments)
 
     @cached_property
     def _names(self) -> dict[tuple[str, str], set[str]]:
@@ -281,8 +284,7 @@ class Children:
             self._runs.check_same(link.child, child, link.agent, call.method)
         if child is not None and not parent_matches(parent, link.child, child):
             link = link._replace(detached=True, independent=False)
-        link = link._replace(
-            path=self.paths.get(name, link.path),
+        link = self._placed(name, link)._replace(
             at_ms=self.journal.now_ms(),
             moved_to=self.moved_to.get(name, ""),
         )
@@ -298,13 +300,41 @@ class Children:
                 caller=b"" if call.asked_id else UNKNOWN_CALLER,  # its link recognises a repeat
             )
         elif child.status in ("failed", "cancelled") and _is_retried(link):
-            put = child_links.link_write(parent, name, link._replace(cancelled_ms=0))
-            await self._retry(record, child, link, call.body, same, put)
+            if stored is None or (
+                stored.retries < link.retries and not stored.matches(call.content)
+            ):
+                self._check_arguments(link, child, call)
+            if refusal := self._refusal(link.child, child):
+                await self._report_refusal(link, refusal)
+                await self._propose(commands.txn(same, [put]), 2000)
+            else:
+                put = child_links.link_write(parent, name, link._replace(cancelled_ms=0))
+                await self._retry(record, child, link, same, put)
         else:
             if not is_linked:
                 await self._check_reuse(record, child, call)
             await self._propose(commands.txn(same, [put]), 2000)
         return False
+
+    def _check_arguments(self, link: Link, child: RunRow, call: Child) -> None:
+        """Refuse a call whose ID keeps it from being a new child, although its arguments differ."""
+        if call.id and has_other_arguments(self._machine, child, call.body):
+            raise UsageError(
+                f"the child run {link.child!r} has {child.status} with other arguments, and its "
+                "finished steps have results for those: make its request_id depend on the arguments"
+            )
+
+    def _refusal(self, id_: str, child: RunRow) -> str:
+        return retry_refusal(id_, child, steps_of(self._machine, id_))
+
+    async def _report_refusal(self, link: Link, refusal: str) -> None:
+        """Say that a child stays failed. A call that awaits it also gets that in its error."""
+        journal = self.journal
+        warning = f"its child was not retried, because {refusal}"
+        self._context.on_problem(f"run {journal.id!r}: {warning}")
+        if not link.awaited:
+            row = journal.plain_row(codec.encode_value(warning))
+            await journal.keep_step(f"{WARNING} child {link.child}", row)
 
     async def _check_reuse(self, record: KvRecord, child: RunRow, call: Child) -> None:
         """Refuse a new call with another run's ID, or warn if only their parents differ."""
@@ -331,7 +361,6 @@ class Children:
         record: KvRecord,
         child: RunRow,
         link: Link,
-        body: bytes,
         same: list[Command],
         put: Command,
     ) -> None:
@@ -339,10 +368,8 @@ class Children:
         now_ms = self.journal.now_ms()
         if is_being_deleted(self._machine, id_):
             raise NotFound(f"the child run {id_!r} is being deleted, so it cannot be retried")
-        uploads = [await self._group.large.upload(body)] if len(body) > VALUE_BYTES_MAX else []
         due_ms = self._runs.due_ms(link.delay_s)
         again = child.reopened()._replace(
-            body=uploads[0] if uploads else (not child.generation and body) or child.body,
             start_ms=due_ms,
             parent=[self.journal.id, self.activation.name],
         )
@@ -352,8 +379,7 @@ class Children:
         for writes in earlier:
             if not await self._propose(commands.txn(same, writes), 500 * len(writes)):
                 return
-        command = commands.with_uploads(uploads, commands.txn(same, last))
-        await self._propose(command, len(again.body) + 500 * len(last))
+        await self._propose(commands.txn(same, last), len(again.body) + 500 * len(last))
 
     # --- waiting ----------------------------------------------------------------------------------
 
@@ -380,7 +406,14 @@ class Children:
             raise RunStarted(
                 f"the child run {link.child!r} has not ended yet", run=link.child
             ) from None
-        return answer_of(self._group, find_run(self._group, link.child)[1])
+        child = find_run(self._group, link.child)[1]
+        is_repeat = bool(link.retries or link.failures) and _is_retried(link)
+        if child.error and is_repeat and (refusal := self._refusal(link.child, child)):
+            kind, text, *details = child.error
+            child = child._replace(
+                error=[kind, f"{text}; not retried, because {refusal}", *details]
+            )
+        return answer_of(self._group, child)
 
     def _will_wake(self, id_: str) -> bool:
         """Return whether the end of this child is still to come, and will wake the parent."""
@@ -424,7 +457,7 @@ class Children:
     def tell(self, name: str, link: Link, tell: Tell) -> None:
         """Send a tell in a turn of the agent whose commit stores the link, unless it exists."""
         activation = self.activation
-        link = link._replace(path=self.paths.get(name))
+        link = self._placed(name, link)
 
         async def turn(_: object) -> None:
             await activation.state.settled()  # an earlier turn's outcome may have been unknown

@@ -29,6 +29,7 @@ from quorate.hosts.agents.model.envelope import decode_call, error_parts
 from quorate.hosts.agents.model.log_context import belong_to, working
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.reminders.retries import describe_error
+from quorate.hosts.agents.state.reads import current_reads
 from quorate.hosts.runs.call_matcher import last_reads
 from quorate.hosts.runs.child_links import open_children
 from quorate.hosts.runs.compensation import steps_to_undo, undo_steps
@@ -42,6 +43,7 @@ from quorate.hosts.runs.replay.interface import Outcome
 from quorate.hosts.runs.replay.tasks import BlockedOn
 from quorate.hosts.runs.retry_plan import unhandled_failures
 from quorate.hosts.runs.rows import CONTINUE, ENDING, RUNS, WARNING, RunRow
+from quorate.hosts.runs.seen_values import BodyReads
 from quorate.hosts.runs.step_runner import StepRunner, with_traceback
 from quorate.hosts.runs.timeline import Active
 from quorate.hosts.runs.waiting_undo import waiting_undos
@@ -152,13 +154,13 @@ class RunExecution:
             await self._fail(body, self._failed(body, outcome, self._cancellation(outcome)))
         elif outcome.mismatch and await self._is_code_elsewhere(run):
             reason = f"{outcome.mismatch[:REASON_CHARS_MAX]}; it waits for a host that can run it"
-            await self._suspend(reason, None, awaits_move=True)
+            await self._suspend(reason, Outcome(), awaits_move=True)
         elif outcome.mismatch and not (outcome.error is not None and self._is_new(run)):
             if outcome.bug is not None:  # the cause may be in the data, so it reads afresh
                 await asyncio.gather(
                     *map(journal.erase_step, last_reads(journal.steps, after_effects=True))
                 )
-            await self._suspend(outcome.mismatch[:REASON_CHARS_MAX], outcome.bug)
+            await self._suspend(outcome.mismatch[:REASON_CHARS_MAX], outcome)
         elif outcome.arguments is None and await self._takes_late_message(body):
             self.has_continued = True
         elif outcome.error is not None:
@@ -262,7 +264,8 @@ class RunExecution:
             body.events = partial(self._open_events, copy_context())
         around = working(activation, f"{run.method} run", run.carried, self.id)
         token = begin_background(self._group.rng)
-        ended = body.start(activation.agent, around)
+        with current_reads.set(BodyReads(activation, journal.seen, body.history)):
+            ended = body.start(activation.agent, around)
         end_background(token)
         self.on_notification()
         self._watch_replay(body)
@@ -334,7 +337,9 @@ class RunExecution:
         handled = position if run.cancelled else body.history.last_asked
         causes = unhandled_failures(self.journal.steps, outcome.causes, position, handled=handled)
         failure = with_traceback(error, undo_waits=undo_waits)
-        return run._replace(error=failure, causes=causes, suspended="")
+        return run._replace(
+            error=failure, causes=causes, raised_after=outcome.raised_after, suspended=""
+        )
 
     async def _fail_without_undo(self, run: RunRow) -> None:
         """End the run, and leave its steps and its children as they are."""
@@ -343,7 +348,7 @@ class RunExecution:
             await self._fail(self._body, run._replace(cancelled=True))
             return
         waits = bool(waiting_undos(self._group.machine, self.id))
-        await self._end("failed", error=run.error, causes=run.causes, undo_waits=waits)
+        await self._end("failed", **_failure_fields(run), undo_waits=waits)
 
     async def _fail(self, body: Body | None, run: RunRow) -> None:
         journal = self.journal
@@ -357,7 +362,7 @@ class RunExecution:
         await self._work.doubts.report_unfinished()
         failure = await undo_steps(self.activation, journal, self._work, undos, failure)
         status = "cancelled" if _was_cancelled(run) else "failed"
-        await self._end(status, error=failure, causes=run.causes, undo_waits=False)
+        await self._end(status, **_failure_fields(run._replace(error=failure)), undo_waits=False)
 
     async def _keep(self, run: RunRow) -> None:
         """Commit the run's row, and log its failure if this commit is the first to record it."""
@@ -395,18 +400,19 @@ class RunExecution:
         await start_next_generation(self._group.machine, self.journal)
         self.has_continued = True
 
-    async def _suspend(
-        self, reason: str, bug: BaseException | None, *, awaits_move: bool = False
-    ) -> None:
+    async def _suspend(self, reason: str, outcome: Outcome, *, awaits_move: bool = False) -> None:
         """Record the reason if it is new, or if somebody waits for it to be confirmed."""
         journal = self.journal
         run = self.journal.run
-        if run.is_over or (reason == run.suspended and not journal.was_woken()):
+        bug = outcome.bug
+        cause = "arguments" if outcome.has_other_arguments else "code" if bug is None else ""
+        is_known = (reason, cause) == (run.suspended, run.suspended_for)
+        if run.is_over or (is_known and not journal.was_woken()):
             return
         changed_ms = run.changed_ms if run.suspended else journal.now_ms()
         marked = run._replace(
             suspended=reason,
-            suspended_for="code" if bug is None else "",
+            suspended_for=cause,
             was_suspended=True,
             changed_ms=changed_ms,
             awaits_move=awaits_move,
@@ -496,6 +502,10 @@ class RunExecution:
         if self._body is not None and self._body.sequencer.task is not None:
             tasks.append(self._body.sequencer.task)
         await asyncio.wait(tasks, timeout=STOP_WITHIN_S)
+
+
+def _failure_fields(run: RunRow) -> dict[str, Any]:
+    return {"error": run.error, "causes": run.causes, "raised_after": run.raised_after}
 
 
 def _was_cancelled(run: RunRow) -> bool:

@@ -187,7 +187,7 @@ def ask_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> AskHandle |
     if not isinstance(scope, BodyScope):
         return None
     body, known = _checked_body(to, args, kwargs)
-    content = content_of(f"{to.method!r} of agent {to.agent!r}", [], body)
+    content = content_of(f"{to.method!r} of agent {to.agent!r}", [], body, given=(args, kwargs))
     name = scope.name("ask", content)
     options = _exactly_once_options(to, known, request_id=scope.request_id(name))
     link = Link(name, content, 0)
@@ -249,7 +249,9 @@ def _tell_once(to: To, args: Args, kwargs: Named) -> bool:
     body, known = _checked_body(to, args, kwargs)
     options = _exactly_once_options(to, known)
     asked_id = options.get("request_id", "")
-    content = content_of(f"{to.method!r} of agent {to.agent!r}", [asked_id], body)
+    content = content_of(
+        f"{to.method!r} of agent {to.agent!r}", [asked_id], body, given=(args, kwargs)
+    )
     name = scope.name("tell", content)
     is_foreign = _is_foreign(scope, to)
     if is_foreign:
@@ -325,7 +327,9 @@ class ChildCall(Invocation):
             agent=to.agent,
             method=method,
             body=body,
-            content=content_of(f"agent {to.agent!r}", [method, asked_id], body),
+            content=content_of(
+                f"agent {to.agent!r}", [method, asked_id], body, given=(args, self._kwargs)
+            ),
             starts=known.starts,
             asked_id=asked_id,
             id=check_id(probed_id or asked_id) if asked_id else "",

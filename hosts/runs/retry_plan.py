@@ -1,14 +1,18 @@
-"""Decides which rows `retry()` deletes, so that their steps are done again. No I/O."""
+"""Decides whether `retry()` is safe, and which rows it deletes to repeat their steps. No I/O."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from quorate.core.errors import UsageError
 from quorate.core.machine import commands
 from quorate.core.values import codec
-from quorate.hosts.runs.call_matcher import last_reads
+from quorate.hosts.runs.call_matcher import HistoryPoint, last_reads
+from quorate.hosts.runs.child_links import Link, link_of, link_write
+from quorate.hosts.runs.replay.history import labels
 from quorate.hosts.runs.rows import (
+    ACCEPTED,
     AGAIN,
+    CANCEL,
     ENDING,
     FAILED,
     LINK,
@@ -53,6 +57,72 @@ def unhandled_failures(
     return sorted({*unhandled, *raised})
 
 
+def _causes(run: RunRow, rows: Mapping[str, StepRow]) -> set[int]:
+    if run.causes is not None or run.suspended:
+        return set(run.causes or ())
+    return set(unhandled_failures(rows, (), max((row.number for row in rows.values()), default=0)))
+
+
+def _failure_point(run: RunRow, rows: Mapping[str, StepRow]) -> int | None:
+    """Return the number of the last result that the body had when its failure began, if known."""
+    points = _causes(run, rows) | ({rows[CANCEL].number} if CANCEL in rows else set[int]())
+    points |= set() if run.raised_after is None else {run.raised_after}
+    return min(points, default=None) if run.is_over else None
+
+
+def _tells(rows: Mapping[str, StepRow]) -> Iterator[tuple[str, Link, HistoryPoint]]:
+    for name, row in rows.items():
+        link = link_of(row) if name.startswith(LINK) else None
+        if link and link.step.startswith(("tell ", "tell#")) and link.step not in rows:
+            point = link.told_at or link.place
+            yield from [(link.step, link, HistoryPoint(*point))] if point else ()
+
+
+def _clean_up(rows: Mapping[str, StepRow], point: int | None) -> list[str]:
+    """Return the steps and calls that took effect while the failure was being handled, in order."""
+    if point is None:
+        return []
+    found = [
+        (row.number, name)
+        for name, row in rows.items()
+        if kind_of(name) == "step" and row.cleanup and row.value and not row.is_read
+        if (row.number - 1 if row.asked < 0 else row.asked) >= point
+        if UNDO + name not in rows or rows[UNDO + name].error is not None
+    ]
+    tells = [
+        name for name, _, place in _tells(rows) if place.is_clean_up and place.after_result >= point
+    ]
+    return [*(name for _, name in sorted(found)), *tells]
+
+
+def retry_refusal(id_: str, run: RunRow, rows: Mapping[str, StepRow]) -> str:
+    """Return why a retry must name a step, or "" if it need not.
+
+    What a body does while it handles its failure may take an earlier step back. A retry would keep
+    that step's result all the same.
+    """
+    point = _failure_point(run, rows)
+    clean_up = _clean_up(rows, point)
+    if point is None or not clean_up:
+        return ""
+    causes = _causes(run, rows)
+    ordered = sorted(filter(kind_of, rows), key=lambda name: rows[name].number)
+    failed = [name for name in ordered if rows[name].number in causes or name == CANCEL]
+    starts = [*(name for name in failed if kind_of(name) == "step"), *clean_up, *failed]
+    if (start := next((name for name in starts if name in rows), None)) is None:
+        return ""  # only tells follow an exception of its own, so no name could continue the run
+    return (
+        f"run {id_!r} has done {labels(clean_up)} while it handled its failure, which may have "
+        "taken earlier steps back. Name the first step to repeat, and the finished steps from "
+        f"there on get new request IDs. Or continue from the failure with retry({start!r})"
+    )
+
+
+def _spent(id_: str, name: str, link: Link) -> commands.Command:
+    """Return the write after which no call matches a link, so its repeat gets another name."""
+    return link_write(id_, name, link._replace(content="spent call", arguments=None))
+
+
 def retry_writes(
     id_: str, run: RunRow, rows: Mapping[str, StepRow], step: str, now_ms: int
 ) -> list[list[commands.Command]]:
@@ -76,9 +146,11 @@ def retry_writes(
         raise UsageError(f"run {id_!r} has no step {step!r}: it has {steps[:300] or 'none'}")
     last = max((row.number for row in rows.values()), default=0)
     first = rows[step].number if step else last + 1
-    causes = set(run.causes or ())
-    if run.causes is None and not run.suspended:
-        causes = set(unhandled_failures(rows, (), last))
+    causes = _causes(run, rows)
+    point = _failure_point(run, rows)
+    clean_up = _clean_up(rows, point)
+    # The clean-up may have taken back what the steps before the failure did under their old IDs.
+    renews = bool(clean_up) and step != CANCEL and first not in causes and first <= (point or 0)
     timeouts = [row for n, row in rows.items() if row.number in causes and kind_of(n) == "timer"]
 
     def delete(name: str) -> commands.Command:
@@ -88,16 +160,24 @@ def retry_writes(
     groups += [[delete(name)] for name in rows if name.startswith((FAILED, ENDING))]
     # The undo of a child has no step.
     groups += [[delete(n)] for n in rows if n.startswith(UNDO) and n.removeprefix(UNDO) not in rows]
+    tells = _tells(rows) if renews else ()
+    groups += [[_spent(id_, name, link)] for name, link, at in tells if at.after_result >= first]
     kept = dict(rows)
-    for name in sorted(filter(kind_of, rows), key=lambda name: name == step):
+    final = {step, *clean_up[:1]} if step else set[str]()
+    final_writes: list[commands.Command] = []
+    for name in filter(kind_of, rows):
         row = rows[name]
         undo = rows.get(UNDO + name)
         writes: list[commands.Command] = []
         is_undone = undo is not None and undo.error is None
         if undo is not None:
             writes.append(delete(UNDO + name))
-        is_new_call = LINK + name in rows and row.error is None and row.number >= first
-        if is_undone or is_new_call:  # a new request ID, or the finished child would stand for it
+        link = link_of(rows.get(LINK + name))
+        is_repeated = kind_of(name) == "step" and row.error is None and row.number >= first
+        if is_repeated and renews and link and not link.child:
+            writes.append(_spent(id_, name, link))
+        # With its old request ID, a call would get the result of its finished child.
+        if is_undone or (is_repeated and (renews or link)):
             never_undone = StepRow(row.number, now_ms, 0, "", codec.encode_value(0))
             mark = rows.get(UNDONE + name, never_undone)
             times = codec.encode_value(codec.decode_value(mark.value) + 1)
@@ -111,9 +191,19 @@ def retry_writes(
             del kept[name]
             if row.mail:  # it was an answer to the first attempt
                 writes.append(commands.delete(row.mail, MAIL))
-        groups += [writes] if writes else []
-    # The deletion of `step` comes last, or the call could not be repeated.
+        if name in final:
+            final_writes += writes
+        elif writes:
+            groups.append(writes)
+    # A repeat of the call needs `step`, and a step of the clean-up to decide in the same way.
+    groups += [final_writes] if final_writes else []
     return [groups[0], *([delete(name)] for name in last_reads(kept)), *groups[1:]]
+
+
+def acceptance(id_: str, rows: Mapping[str, StepRow], now_ms: int) -> commands.Command:
+    """Return the write that lets a run go on with the results it has, despite other arguments."""
+    last = max((row.number for row in rows.values()), default=0)
+    return step_write(id_, ACCEPTED, StepRow(last, now_ms, 0, "", codec.encode_value(None)))
 
 
 def steps_of(machine: Machine, id_: str) -> dict[str, StepRow]:

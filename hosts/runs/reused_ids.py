@@ -13,13 +13,13 @@ if TYPE_CHECKING:
 
 def refuse_reuse(machine: Machine, id_: str, run: RunRow, body: bytes, fingerprint: bytes) -> None:
     """Raise `UsageError` unless a start with this body and fingerprint may repeat that of `run`."""
-    if is_reused(run.carried, {FINGERPRINT: fingerprint}) and _has_other_arguments(
+    if is_reused(run.carried, {FINGERPRINT: fingerprint}) and has_other_arguments(
         machine, run, body
     ):
         raise reuse_error(f"agent {run.agent!r}, {run.method}", id_)
 
 
-def _has_other_arguments(machine: Machine, run: RunRow, body: bytes) -> bool:
+def has_other_arguments(machine: Machine, run: RunRow, body: bytes) -> bool:
     """Return whether a run is known to have been started with other arguments than `body`."""
     if run.generation or not body or (stored := loaded(machine, run.body)) in (b"", body):
         return False

@@ -36,6 +36,8 @@ CANCEL: Final = "~cancel"
 """The point at which the body was cancelled."""
 AGAIN: Final = "~again"
 """Rows up to its number are from before the last `retry()`."""
+ACCEPTED: Final = "~accepted"
+"""An operator has chosen the results up to its number, whatever arguments a replay passes."""
 CONTINUE: Final = "~continue"
 """The arguments of `continue_as_new`, until the other rows are deleted."""
 BEGUN: Final = "~begun"
@@ -139,8 +141,10 @@ class RunRow(NamedTuple):
     undo_waits: bool = False
     """Whether it has failed and left its undo to a person. It stays set while `cancel()` undoes."""
     suspended_for: str = ""
-    """With `suspended`: "code" if the code cannot replay it. It is empty for an exception of the
-    body, and if 0.5.0 wrote the row."""
+    """With `suspended`: "arguments" if only those of a finished step or call differ, or else
+    "code". It is empty for an exception of the body, and if 0.5.0 wrote the row."""
+    raised_after: int | None = None
+    """The number of the last result that the body had when its own code raised the `error`."""
 
     @property
     def is_over(self) -> bool:
@@ -180,6 +184,7 @@ class RunRow(NamedTuple):
             was_suspended=False,
             causes=None,
             undo_waits=False,
+            raised_after=None,
             retries=self.retries + 1,
         )
 
@@ -256,7 +261,7 @@ class StepRow(NamedTuple):
     traceback: str = ""
     """In a `~failed` row: the traceback of the last attempt."""
     checksum: int = 0
-    """Of a step's arguments, or the `Request.sleep_id` of a timer; 0 if it is not known."""
+    """The `Request.sleep_id` of a timer. Until 0.5.0, also the checksum of a step's arguments."""
     note: str = ""
     """The note of its value: see `result_metadata.py`."""
     path: list[int] | None = None
@@ -267,6 +272,8 @@ class StepRow(NamedTuple):
     """Digests of the keys of the agent's state that the step has read, and of their values."""
     is_read: bool = False
     """It is a body's plain ask that had no effect."""
+    arguments: dict[int, int] | None = None
+    """The digests of a step's arguments: see `argument_digests.py`."""
 
     def encode(self) -> bytes:
         """Encode it, without the last fields if they have their usual values."""
@@ -284,7 +291,13 @@ class StepRow(NamedTuple):
     ) -> StepRow:
         """Complete the row of a request. Every step does this, and `_replace` is slow."""
         fields: list[Any] = [number, at_ms, *self[2:4], value, error, *self[6:_MISFIT], misfit]
-        return StepRow(*fields, checksum=self.checksum, path=self.path, winners=self.winners)
+        return StepRow(
+            *fields,
+            checksum=self.checksum,
+            path=self.path,
+            winners=self.winners,
+            arguments=self.arguments,
+        )
 
     @property
     def ended(self) -> bool:

@@ -141,7 +141,7 @@ class Run[R](Awaitable[R]):
             Unavailable: The cluster did not answer in time.
         """
         what = f"{check_name(name)!r} for run {self.id!r}"
-        await self._service.send(name, encoded(value, what, VALUE_BYTES_MAX), change)
+        await self._service.send(name, encoded(value, what, VALUE_BYTES_MAX), change, value)
 
     async def cancel(self, **change: Unpack[WriteKeywords]) -> None:
         """Cancel the run and undo its steps.
@@ -168,17 +168,22 @@ class Run[R](Awaitable[R]):
         """Resume a run that has failed, was cancelled or is suspended.
 
         The run repeats the step, child or awaited job that failed, and the steps that were undone.
-        Other steps stay done.
+        Other steps stay done. If steps finished while the run handled its failure, as in an
+        `except` or `finally` block, they may have taken earlier ones back. `step` is then required.
+
+        A run that is suspended because a finished step has other arguments now goes on with the
+        results that it has recorded.
 
         Args:
-            step: Also repeat this step and all that finished after it.
+            step: Also repeat this step and all that finished after it. If it is required and
+                precedes the failure, the finished steps are repeated under new request IDs.
             delivery: For a step that has stopped at a call which may be a repeat. See `Job.retry`.
             **change: `timeout` in seconds, `request_id` and `retry`.
 
         Raises:
             NotFound: There is no such run.
             UsageError: The run has no such step.
-            Refused: The run is still running or is done, or another caller changed it meanwhile.
+            Refused: The run needs `step`, is still running or is done, or has changed meanwhile.
                 Or its schedule has switched to `overlap=False`, and an earlier run is still open.
             Unavailable: The cluster did not answer in time.
         """

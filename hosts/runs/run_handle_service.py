@@ -32,7 +32,7 @@ from quorate.hosts.runs.concurrency_keys import QUEUED_MS
 from quorate.hosts.runs.counters import has_messages
 from quorate.hosts.runs.index import current_status
 from quorate.hosts.runs.retention import is_being_deleted, next_deletes
-from quorate.hosts.runs.retry_plan import retry_writes, steps_of
+from quorate.hosts.runs.retry_plan import acceptance, retry_refusal, retry_writes, steps_of
 from quorate.hosts.runs.rows import (
     ENDING,
     MAIL,
@@ -145,6 +145,10 @@ class RunHandleService:
         return await (scope.result(self.id) if scope and is_child else self._plain_answer())
 
     async def _plain_answer(self) -> Any:
+        return answer_of(self._group, await self.wait_ended())
+
+    async def wait_ended(self) -> RunRow:
+        """Return the run's row once it has ended. Raises `NotFound`, `StepsChanged`."""
         group = self._group
         await wait_caught_up(group, self.id)
         while True:
@@ -154,13 +158,13 @@ class RunHandleService:
             ):
                 _, run = self._find()
                 if run.is_over:
-                    return answer_of(group, run)
+                    return run
                 group.check_running()
                 await (
                     check_suspension(group, self.id) if is_reported(run) else notification.wait()
                 )
 
-    async def send(self, name: str, value: bytes, change: WriteKeywords) -> None:
+    async def send(self, name: str, value: bytes, change: WriteKeywords, given: object) -> None:
         data = codec.dumps([name, value])
         scope = current_scope()
         send = partial(self._send, name, data)
@@ -168,7 +172,9 @@ class RunHandleService:
             send = partial(self._send_checked, name, data, id_)
         if isinstance(scope, BodyScope) and scope.records("send"):
             options: list[object] = [self.id, change.get("request_id")]
-            content = content_of(f"{name!r} of a run", options, _without_details(data))
+            content = content_of(
+                f"{name!r} of a run", options, _without_details(data), given=([given], {})
+            )
             await scope.put(scope.name("send", content), content, change, send)
         elif scope is not None:
             # A generated ID must not displace the user's IDs that `continue_as_new` remembers.
@@ -313,21 +319,24 @@ class RunHandleService:
                 "be retried"
             )
         rows = steps_of(group.machine, self.id)
+        if not step and (refusal := retry_refusal(self.id, run, rows)):
+            raise Refused(refusal)
         now_ms = group.time.now_ms()
         again = run.reopened()._replace(retried=request_id, was_suspended=is_suspended)
         if not is_suspended:
             again = with_schedule_key(group, again)
         if is_suspended and not step:  # only another replay, whose calls must match their links
-            groups = []
+            groups = [[acceptance(self.id, rows, now_ms)]] * (run.suspended_for == "arguments")
             again = again._replace(retries=run.retries)
         else:
             groups = retry_writes(self.id, run, rows, step, now_ms)
-        last = [*(groups.pop() if groups else ()), *opening(self.id, again, 0)]
+        reopening = opening(self.id, again, 0)
+        last = [*(groups.pop() if groups else ()), *reopening]
         for at, writes in enumerate(batches([*groups, last])):
             with OutcomeTracker(may_be_applied=at > 0):
                 if await self._if_same(record, ([], writes), 0, left()):
                     continue
-                if step or not is_suspended:
+                if step or not is_suspended or last != reopening:
                     raise Refused(f"another caller changed run {self.id!r} meanwhile")
 
     async def delete(self, timeout: float | None) -> bool:

@@ -423,7 +423,10 @@ class StepRunner:
                 await voice.finish()
             what = f"step {name!r}"
             if (reads.digests or stop is None) and self._tracks_reads(name):
-                job.seen = await reads.checked(self._journal.seen, self.describe(job))
+                has_result = value is not None or job.call.is_internal
+                job.seen = await reads.checked(
+                    self._journal.seen, self.describe(job), has_result=has_result
+                )
             job.check(value, what)
             data = encoded(value, what)
             job.note = note_of(value)

@@ -174,7 +174,8 @@ async def step(
         Exception: The exception that `fn` raised.
         Timeout: The last attempt took too long. Its `outcome` is `unknown`, unless the step is a
             method of the agent, which is rolled back.
-        CompareFailed: The step would overwrite a key that has changed since this run read it.
+        CompareFailed: The step would overwrite a key that has changed since the body read it,
+            or a step that returned a value.
         UsageError: The call is outside a durable method, or the name was already used.
         LimitExceeded: The result is too large, or the run has too many steps.
     """

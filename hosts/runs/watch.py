@@ -148,6 +148,11 @@ async def check_suspension(group: Group, id_: str) -> None:
 
 def suspension_text(id_: str, run: RunRow) -> str:
     """Return a message that explains why a run is suspended, and what to do."""
+    if run.suspended_for == "arguments":
+        return (
+            f"run {id_!r} is suspended: {run.suspended}. retry() goes on with the recorded "
+            "results, retry(step) repeats the steps from there, and cancel() ends and undoes it"
+        )
     return (
         f"run {id_!r} is suspended: {run.suspended}. It resumes when suitable code is deployed. If "
         "its steps are meant to change, raise the `version` of the class; "
@@ -268,6 +273,7 @@ class RunPieces(_Follower):
     def __init__(self, group: Group, id_: str, after: int, channel: str = "") -> None:
         super().__init__(group, id_, after)
         self._row: deque[Piece] = deque()
+        self._failure: QuorateError | None = None
         self._prefix = f"{id_}*!" if channel else f"{id_}*"
         self._key, self._read = (events_key, read_events) if channel else (pieces_key, read_pieces)
 
@@ -281,7 +287,8 @@ class RunPieces(_Follower):
                 self.cursor = max(self.cursor, last - len(pieces))  # earlier ones were deleted
                 self._row.extend(pieces[self.cursor - last :])
             elif run.is_over:
-                raise StopAsyncIteration if run.error is None else error_of(run.error)
+                self._failure = None if run.error is None else error_of(run.error)
+                raise StopAsyncIteration if self._failure is None else self._failure
             elif is_reported(run):
                 await check_suspension(self._group, self._id)
             else:
@@ -289,3 +296,8 @@ class RunPieces(_Follower):
         piece = self._row.popleft()
         self.cursor += 1
         return TakenBack(piece) if isinstance(piece, int) else codec.decode_value(piece)
+
+
+def is_failure_of_run(items: RunPieces, error: QuorateError) -> bool:
+    """Return whether the iterator has raised this error as that of its run, and not of its host."""
+    return error is items._failure  # pyright: ignore[reportPrivateUsage]

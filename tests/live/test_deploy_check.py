@@ -77,11 +77,11 @@ def test_compatible_code_passes(check, cls):
     assert check(cls, "--strict", "--agents", f"{SHOP}:Other")[0] == 0
 
 
-def test_a_step_with_other_arguments_is_listed_but_passes(check):
+def test_a_step_with_other_arguments_is_reported(check):
     code, report = check("OtherArgument")
-    [warned] = report["warnings"]
-    assert (code, report["passed"], warned["id"]) == (0, 1, "order-1")
-    assert "other arguments" in warned["reason"] and not check("Order")[1]["warnings"]
+    [run] = report["suspended"]
+    assert (code, report["passed"], run["id"]) == (1, 0, "order-1")
+    assert "other arguments" in run["reason"] and not check("Order")[1]["warnings"]
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,14 @@ from typing import Any
 
 from quorate.chaos.selftest.mutants.mutant import NO_SUBJECT, Mutant
 from quorate.core.values import codec
-from quorate.hosts.runs import call_scopes, child_links, children, compensation, retention
+from quorate.hosts.runs import (
+    call_scopes,
+    child_links,
+    children,
+    compensation,
+    retention,
+    run_handle_service,
+)
 from quorate.hosts.runs.call_scopes import BodyScope
 from quorate.hosts.runs.doubtful_steps import DoubtfulSteps
 from quorate.hosts.runs.execution import RunExecution
@@ -210,10 +217,16 @@ def late_message_lost(*_: Any) -> None:
 
 
 @_replaces(Body, "_compare_arguments", "warning-in-every-replay", "warnings")
-def warning_in_every_replay(compare: Bug, body: Body, *args: Any) -> None:
-    """A replay does not know that an earlier one has warned."""
-    body.warning = ""
-    compare(body, *args)
+def warning_in_every_replay(_: Bug, body: Body, request: Any, row: Any) -> None:
+    """A replay takes equal arguments for other ones."""
+    if row.arguments:
+        body.on_other_arguments(request.name, None)
+
+
+@_replaces(run_handle_service, "retry_refusal", "clean-up-ignored", "retry")
+def clean_up_ignored(*_: Any) -> str:
+    """`retry()` keeps steps that the run's own clean-up may have taken back."""
+    return ""
 
 
 @_replaces(RunExecution, "_end", "answer-lost", "outcome")

@@ -24,7 +24,7 @@ PROMISES = {
     "steps": "a finished step is not repeated, and its writes are committed with its result",
     "messages": "no acknowledged message is lost, received twice or received out of order",
     "patches": "a run never starts both branches of a patch",
-    "warnings": "changed arguments of a step cause one warning, and nothing else does",
+    "warnings": "no replay reports changed arguments, even if it computes a duration anew",
     "undo": "a finished step is undone once, last first, if and only if the run does not succeed",
     "doubts": "the effect of a step with an undo is undone or reported, and no report is false",
     "locks": "a body that asks for a cluster lock gets a UsageError",
@@ -33,6 +33,7 @@ PROMISES = {
     "calls": "an `exactly_once` call, `run.send` or `host.runs.start` takes effect once",
     "cancel": "a cancelled run ends as cancelled",
     "cleanup": "a cancelled run can do steps in `finally`",
+    "retry": "`retry()` is refused if a step has handled the failure, and never without a handler",
     "timers": "a wait ends neither early nor much too late",
     "unchanged": "an unchanged program is never suspended and never gets StepsChanged",
     "outcome": "the outcome of a run is that of its body, which sees no unplanned error",
@@ -176,8 +177,7 @@ def _patches(history: History) -> Iterator[str]:
 
 
 def _warnings(history: History) -> Iterator[str]:
-    is_random = any(step.random_argument for step in history.steps.values())
-    if history.warnings > history.program.rounds * is_random:
+    if history.warnings:
         yield f"changed arguments were reported {history.warnings} times"
 
 

@@ -21,6 +21,7 @@ AGAIN_S = 0.1
 CHECK_S = 0.5
 LATE_WITHIN_S = 0.02
 REPAIR_S = 30.0
+NEEDS_STEP = "while it handled its failure"
 
 
 class Client:
@@ -55,11 +56,36 @@ class Client:
             await self._inspect(ending)
             if ending.status == "done" or history.era == self._program.retries:
                 return await self._read_effects()
-            history.era += 1
-            history.note("client: retry()")
-            self.doing = "calling retry()"
-            key = f"retry-{history.era}"
-            await self._call(lambda host, key=key: host.runs.get(self._id).retry(request_id=key))
+            if not await self._retry():
+                return await self._read_effects()
+
+    async def _retry(self) -> bool:
+        """Return whether the run was retried, or else needs a person to name a step."""
+        history = self._history
+
+        async def retry(host: Host) -> bool:
+            try:
+                await host.runs.get(self._id).retry(request_id=f"retry-{history.era}")
+            except Refused as error:
+                if NEEDS_STEP not in str(error):
+                    raise
+                return False
+            return True
+
+        ends = [one for one in history.executions if one.era == history.era and one.outcome]
+        has_cleaned_up = bool(ends) and all(one.has_cleaned_up for one in ends)
+        history.era += 1
+        history.note("client: retry()")
+        self.doing = "calling retry()"
+        is_retried = await self._call(retry)
+        if not is_retried:
+            history.era -= 1
+            history.note("client: retry() was refused")
+        if is_retried and has_cleaned_up:
+            history.violated("retry", "retry() was accepted after a step had handled the failure")
+        elif not is_retried and not history.has_handlers:
+            history.violated("retry", "retry() was refused, but the body has handled no exception")
+        return is_retried
 
     async def _call[T](self, request: Callable[[Host], Awaitable[T]]) -> T:
         """Make an idempotent request on a random host, and repeat it until it succeeds."""

@@ -46,6 +46,8 @@ class Execution:
     error: str = ""
     """The class name of the error that it raised."""
     ended_at: float = 0.0
+    has_cleaned_up: bool = False
+    """Whether it finished a step while it handled the exception that ended it."""
     saw_cancel: bool = False
 
 
@@ -155,6 +157,8 @@ class History:
         self.effects: list[str] = []
         """The entries that have reached the ledger or the queue."""
         self.undo_repaired = False
+        self.has_handlers = False
+        """Whether the body has run an `except` or `finally` block for an exception."""
         self.warnings = 0
         """How often the log has reported changed arguments."""
         self.endings: list[Ending] = []

@@ -1,8 +1,10 @@
 """Executes a generated program as the body of a durable method."""
 
 import asyncio
+import sys
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
+from datetime import timedelta
 from math import inf
 from typing import Any, ClassVar
 
@@ -57,10 +59,10 @@ class Runner(Ledger):
         step = history.steps[label]
         history.children[run.id] = round_, step
         retry = quorate.Retry(step.tries, delay=step.pause_s, delay_max=step.pause_s)
-        work, arguments = step_functions.work, (seed, round_, label, 0.0)
+        work, arguments = step_functions.work, (seed, round_, label, timedelta())
         return await quorate.step(label, work, *arguments, retry=retry, timeout=step.timeout_s)
 
-    async def write(self, seed: int, round_: int, label: str, noise: float) -> str:
+    async def write(self, seed: int, round_: int, label: str, noise: timedelta) -> str:
         """Do a step as a turn."""
         return await step_functions.work(seed, round_, label, noise, self.add)
 
@@ -76,6 +78,8 @@ class Interpreter(Recorder):
         super().__init__(history, round_)
         self._agent = agent
         self._began_at = asyncio.get_running_loop().time()
+        self._cleaned_up_for: list[BaseException] = []
+        """The exceptions for which a `finally` block has finished a step without an undo."""
 
     async def run(self) -> int:
         """Execute the program and record how the execution ends."""
@@ -88,6 +92,7 @@ class Interpreter(Recorder):
         except (Exception, asyncio.CancelledError) as error:
             self._on_error(error)
             execution.error = "" if execution.closed else type(error).__name__
+            execution.has_cleaned_up = not execution.closed and error in self._cleaned_up_for
             self._end(main, "raised", describe(error))
             raise
         execution.answer = main.checksum
@@ -162,7 +167,7 @@ class Interpreter(Recorder):
                 self._history.program.seed,
                 self._execution.round,
                 step.label,
-                float(self._execution.number * step.random_argument),
+                timedelta(seconds=self._execution.number * step.random_argument),
                 retry=retry if step.tries > 1 else None,
                 timeout=step.timeout_s,
                 undo=undos.get(step.undo),
@@ -244,6 +249,7 @@ class Interpreter(Recorder):
             await self._block(task, node.body)
         except caught as error:
             self._on_error(error)
+            self._history.has_handlers = True
             self._observe(task, f"{node.label} caught {describe(error)}")
             await self._block(task, node.handler)
             self._handled(error)
@@ -256,8 +262,12 @@ class Interpreter(Recorder):
             cancelled = self._history.cancel_tick is not None and not task.exposed
             raise
         finally:
+            error = sys.exception()
+            self._history.has_handlers |= error is not None
             try:
                 await self._block(task, node.handler)
+                if error and any(isinstance(one, Step) and not one.undo for one in node.handler):
+                    self._cleaned_up_for.append(error)
             except asyncio.CancelledError:
                 if cancelled and not self._execution.closed:
                     text = f"the run was cancelled, and the cleanup of {node.label} could not run"

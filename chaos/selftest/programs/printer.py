@@ -105,7 +105,7 @@ def _node(node: Node) -> list[str]:
 def _step(step: Step) -> str:
     words = [repr(step.label), "self.write" if step.own else "work", f"takes={step.seconds:g}"]
     if step.random_argument:
-        words.append("random()")
+        words.append("time_left()")
     if step.failures:
         words.append(f"fails={_times(step.failures)}")
     if step.tries > 1:

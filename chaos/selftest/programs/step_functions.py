@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from datetime import timedelta
 
 from quorate.chaos.selftest.programs.calls import make_call
 from quorate.chaos.selftest.programs.history import HISTORIES, Attempt, History
@@ -16,7 +17,7 @@ class PlannedError(Exception):
     """A failure that the program calls for."""
 
 
-async def work(seed: int, round_: int, label: str, _: float, write: Write | None = None) -> str:
+async def work(seed: int, round_: int, label: str, _: timedelta, write: Write | None = None) -> str:
     """Do a step. Return a token that no other attempt returns."""
     history = HISTORIES[seed]
     step = history.steps[label]

@@ -31,7 +31,7 @@ ParallelKind = Literal[
 @dataclass(frozen=True, slots=True)
 class Step:
     """`quorate.step`. The first `failures` attempts raise. `own`: it is a method of the agent.
-    `random_argument`: it gets another argument in each execution."""
+    `random_argument`: it gets another duration in each execution, which no replay compares."""
 
     label: str
     seconds: float

@@ -1,4 +1,4 @@
-"""A checksum of a step's arguments, by which a replay notices that they have changed."""
+"""The checksum of arguments that links and the rows of earlier releases contain."""
 
 from datetime import date, datetime
 from decimal import Decimal

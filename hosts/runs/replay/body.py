@@ -2,7 +2,6 @@
 
 import asyncio
 import inspect
-import sys
 from collections import Counter
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
@@ -20,6 +19,8 @@ from quorate.core.overload_errors import BreakerTimeout, OverloadTimeout
 from quorate.core.values import codec, typed
 from quorate.core.values.typed.results import answer_reader
 from quorate.core.values.typed.type_hints import call_signature
+from quorate.hosts.agents.model.argument_checksum import checksum
+from quorate.hosts.agents.model.argument_digests import Digests, differ, digests_of
 from quorate.hosts.agents.model.durable import answer_methods, is_proxy_method
 from quorate.hosts.agents.model.envelope import UNDO_WAITS, decode_call, encode_call, error_of
 from quorate.hosts.runs.body_calls import BodyCalls
@@ -36,6 +37,7 @@ from quorate.hosts.runs.replay.tasks import BodyTask
 from quorate.hosts.runs.replay.version_markers import Patches
 from quorate.hosts.runs.result_metadata import note_of, read_result, with_note
 from quorate.hosts.runs.rows import (
+    ACCEPTED,
     ENDING,
     LOCK_WARNING,
     OWN,
@@ -47,7 +49,7 @@ from quorate.hosts.runs.rows import (
     label,
 )
 from quorate.hosts.runs.steps import StepCall, current_run, current_voice, last_step
-from quorate.hosts.runs.waiting_undo import MISTAKES, mark_of, suggests_bug
+from quorate.hosts.runs.waiting_undo import MISTAKES, mark_of, origins, suggests_bug
 from quorate.hosts.user_code.failures import text_of
 from quorate.hosts.user_code.value_validation import encoded
 
@@ -123,8 +125,11 @@ class Body:
         self._load = load
         method = cls.methods.get(run.method)
         self._fails_on = method and method.policy.fails_on
-        if self._fails_on is None and run.method in answer_methods(cls.cls):
+        self._is_answer = run.method in answer_methods(cls.cls)
+        """A chat's answer is never suspended, because it would hold up later questions."""
+        if self._fails_on is None and self._is_answer:
             self._fails_on = Exception
+        self._accepted = rows[ACCEPTED].number if ACCEPTED in rows else -1
         code = fingerprint(method)
         self.history = History(rows, cls.cls.version, code)
         self.events: Callable[[], EventChannel | None] = lambda: None
@@ -142,7 +147,10 @@ class Body:
         """The names of the sections so far, with their paths until their first steps."""
         self._raised: dict[int, tuple[BaseException, int]] = {}
         """The recorded errors that were raised in the body: id -> (error, number of its row)."""
+        self._noticed: dict[int, tuple[BaseException, int]] = {}
+        """The exceptions that the body has handled: id -> (exception, position at the time)."""
         self.sequencer.scheduler.on_task_error = self._on_task_error
+        self.sequencer.scheduler.on_handling = self._notice
         self._refusals = 0
         self.calls = BodyScope(self, run, rows)
         self._plain_calls: AbstractContextManager[object] = nullcontext()
@@ -231,7 +239,13 @@ class Body:
             why = f"{type(bug).__name__}: {text_of(bug)[:300]} at {raising_line(bug)}"
             return Outcome(mismatch=f"the method raises {why}", bug=bug)
         causes = self.sequencer.failures.with_undelivered(set(self._causes(error, set())))
-        return Outcome(error=error, causes=tuple(causes))
+        noticed = (self._noticed.get(id(origin)) for origin in origins(error, set()))
+        raised_after = min((position for _, position in filter(None, noticed)), default=None)
+        return Outcome(error=error, causes=tuple(causes), raised_after=raised_after)
+
+    def _notice(self, error: BaseException) -> None:
+        if isinstance(error, Exception):  # a cancellation has a row, or an exception as its cause
+            self._noticed.setdefault(id(error), (error, self.history.position))
 
     def _is_bug(self, error: BaseException) -> bool:
         """Return whether the body's own code has raised an exception that suspends the run."""
@@ -267,6 +281,7 @@ class Body:
         raise error
 
     def _on_task_error(self, strand: BodyTask, error: BaseException) -> None:
+        self._notice(error)  # other tasks may clean up before the main task gets it
         if strand.task is not None and (
             isinstance(error, Exception) or self.sequencer.scheduler.closed
         ):
@@ -300,6 +315,7 @@ class Body:
             self.check_call(name, call.fn, *call.args)
         request = self.sequencer.request("step", name)
         request.call, request.context = call, outside_context()
+        request.arguments = None if self._is_answer else _digests(call)
         request.reader = answer_reader(call.fn)
         if path := self._section_paths.get(section := name.rsplit("/", 2)[0]):
             request.path = path
@@ -344,7 +360,7 @@ class Body:
     async def _result(self, request: Request) -> Any:
         sequencer = self.sequencer
         strand = sequencer.scheduler.current
-        cleans_up = sys.exception() is not None or (strand is not None and strand.cleans_up)
+        cleans_up = sequencer.scheduler.is_handling() or (strand is not None and strand.cleans_up)
         if sequencer.outcome.done() or (sequencer.cancelled and not cleans_up):
             await self._refuse(asyncio.CancelledError())
         if request.kind == "step":
@@ -385,13 +401,30 @@ class Body:
             raise asyncio.CancelledError from None
 
     def _compare_arguments(self, request: Request, row: StepRow) -> None:
+        if row.arguments is not None:
+            if differ(row.arguments, request.arguments or digests_of((), {})):
+                self.on_other_arguments(request.name, row.number)
+            return
         is_comparable = row.checksum and row.number > self.history.retried
-        if is_comparable and row.checksum != request.origin.checksum:
-            self.warn_of_arguments(request.name)
+        if is_comparable and request.call and row.checksum != checksum(request.call.args):
+            self.on_other_arguments(request.name, None)  # an earlier release has written the row
 
-    def warn_of_arguments(self, name: str) -> None:
-        """Record that a step or a call has other arguments now, unless the run has a warning."""
-        if not self.warning:
+    def on_other_arguments(self, name: str, number: int | None) -> None:
+        """Suspend the run, because a finished step or call has other arguments now.
+
+        Args:
+            name: Its name.
+            number: Its place among the results. With None, the difference may be harmless, and the
+                run only gets a warning.
+        """
+        is_ending = self._run.cancelled or self._run.error is not None  # it needs its clean-up
+        if number is not None and number > self._accepted and not (is_ending or self._is_answer):
+            why = (
+                f"a replay called the finished step {name!r} with other arguments. Return random "
+                "values and times from a step, and change the code under quorate.patched()"
+            )
+            self.sequencer.end(Outcome(mismatch=why, has_other_arguments=True))
+        elif not self.warning:
             self.warning = (
                 f"a replay called the finished step {name!r} with other arguments. Unless "
                 "the code has changed, return random values and times from a step"
@@ -465,6 +498,13 @@ class Body:
             yield name
         finally:
             last_step.set(name)
+
+
+def _digests(call: StepCall) -> Digests | None:
+    function: Any = call.fn
+    if isinstance(function, partial) and not call.is_internal:  # a step takes no keywords itself
+        return digests_of((*function.args, *call.args), function.keywords)
+    return digests_of(call.args, {}) if call.args and not call.is_internal else None
 
 
 @lru_cache(maxsize=1024)

@@ -13,6 +13,8 @@ class Outcome(NamedTuple):
     error: BaseException | None = None
     causes: tuple[int, ...] = ()
     """The numbers of the rows whose results led to the error."""
+    raised_after: int | None = None
+    """See `RunRow.raised_after`."""
     mismatch: str = ""
     """Why the code does not fit the run. With `error` too: the method could not be called."""
     arguments: bytes | None = None
@@ -21,6 +23,8 @@ class Outcome(NamedTuple):
     """The note of the answer."""
     bug: BaseException | None = None
     """With `mismatch`: the exception of the body's own code that suspends the run."""
+    has_other_arguments: bool = False
+    """With `mismatch`: whether the run could go on with its recorded results."""
 
 
 class Executor(Protocol):

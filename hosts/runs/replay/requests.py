@@ -25,6 +25,8 @@ class Request(asyncio.Future[StepRow]):
     of = ""
     """The name of the message that it waits for."""
     call: StepCall | None = None
+    arguments: dict[int, int] | None = None
+    """See `StepRow.arguments`."""
     context: Context | None = None
     """The context in which a step is executed."""
     reader: Reader | None = None

@@ -97,6 +97,8 @@ class BodyScheduler:
         self.io_s = 0.0
         """How long tasks have waited for real I/O. The body resets it."""
         self.on_task_error: Callable[[BodyTask, BaseException], None] = lambda strand, error: None
+        self.on_handling: Callable[[BaseException], None] = lambda error: None
+        """Gets each exception during whose handling the body asks for work or starts a task."""
         self._ready: list[ReadyCallback] = []
         self._rounds = self._created = 0
         self._held: list[asyncio.Future[None]] = []
@@ -299,6 +301,12 @@ class BodyScheduler:
             return task.strand if task.strand.belongs_to(self) else None
         return self._by_task.get(task) if isinstance(task, asyncio.Task) else None
 
+    def is_handling(self) -> bool:
+        """Return whether the running code handles an exception, and report that exception."""
+        if (error := sys.exception()) is not None:
+            self.on_handling(error)
+        return error is not None
+
     def forget(self, strand: BodyTask, error: BaseException | None) -> None:
         """The task has ended."""
         if error is not None and not isinstance(error, StopIteration):
@@ -323,7 +331,7 @@ class BodyScheduler:
         name = "" if unordered else getattr(coroutine, "__qualname__", "")
         id_ = parent.place(f"task {name} {last_step.get()}")
         strand = BodyTask(self, coroutine, parent, id_, parent.lineage if is_wait_for else None)
-        strand.cleans_up |= sys.exception() is not None
+        strand.cleans_up |= self.is_handling()
         strand.waits_for_own_event = name == "Event.wait" and has_own_events(caller)
         if unordered is not None:
             self._unordered.setdefault(unordered, []).append(strand)

@@ -15,7 +15,6 @@ from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded
 from quorate.core.system.clock import NO_TIMER
-from quorate.hosts.agents.model.argument_checksum import checksum
 from quorate.hosts.runs.replay.history import RACE_HINT, History
 from quorate.hosts.runs.replay.interface import Executor, Outcome
 from quorate.hosts.runs.replay.requests import Request
@@ -201,9 +200,10 @@ class Sequencer:
             io_order=scheduler.io_order if unordered else 0,
             cleanup=strand.cleans_up or sys.exception() is not None,
             seconds=request.seconds,
-            checksum=checksum(call.args) if call and call.args else request.sleep_id,
+            checksum=request.sleep_id,
             path=request.path if call else strand.lineage.path(f"{request.kind} {request.of}"),
             winners=strand.winners,
+            arguments=request.arguments,
         )
         if request.kind == "receive":
             self._receives.append(request)

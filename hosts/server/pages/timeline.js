@@ -40,7 +40,7 @@ function oneRun(run) {
   const retry = { where: path`runs/${run.id}/retry`, body: { etag }, later,
     done: () => `The run ${run.id} was retried.` };
   const cancel = { where: path`runs/${run.id}/cancel`, body: { etag }, later };
-  const retryFrom = ({ kind, name, ended }) => again && kind == "step" && ended && row(order(
+  const retryFrom = ({ kind, name, ended }) => (again || run.suspended) && kind == "step" && ended && row(order(
     "Retry from here", { ...retry, body: { etag, step: name }, question: `Rerun ${name} and all later steps of ${run.id}?` }));
   const each = (items, show) => items.length > 0 && items.map(item => h("div", show(item)));
   const took = (ended(run) ? run.changed : run.now) - run.started;
@@ -78,6 +78,8 @@ function oneRun(run) {
         question: `Retry the undo of ${run.not_undone.join(", ")}?`,
         done: () => `The failed undos of the run ${run.id} were started again.`,
       }),
+      run.suspended && order("Resume", { ...retry, id: "resume",
+        question: `Replay ${run.id} now? If only the arguments of finished steps differ, it keeps their results.` }),
       again ? order("Retry",
         { ...retry, id: "retry", question: `Retry the steps of ${run.id} that failed or were undone?` })
         : run.status != "done" && order("Cancel", {

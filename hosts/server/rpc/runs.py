@@ -11,10 +11,10 @@ from quorate.hosts.agents.messaging.invocation import Invocation, To
 from quorate.hosts.agents.model.envelope import error_of
 from quorate.hosts.agents.model.signatures import PASS_THROUGH
 from quorate.hosts.runs.listing import describe_all
-from quorate.hosts.runs.run import Run
+from quorate.hosts.runs.result_metadata import read_result
 from quorate.hosts.runs.run_handle_service import RunHandleService
 from quorate.hosts.runs.runs import read_page
-from quorate.hosts.runs.watch import find_run
+from quorate.hosts.runs.watch import answer_of, is_failure_of_run
 from quorate.hosts.server.rpc.agents import Message, opened
 from quorate.hosts.server.rpc.call import Call
 from quorate.hosts.user_code.value_validation import check_id
@@ -23,14 +23,6 @@ from quorate.hosts.user_code.value_validation import check_id
 def _invocation(call: Call, message: Message) -> Invocation:
     name, method, args, kwargs, options = opened(call, message)
     return Invocation(To(call.host.runtime.agents.parts.calls, name, method, options), args, kwargs)
-
-
-def _is_its_own(call: Call, run: str, error: QuorateError) -> bool:
-    try:
-        kept = find_run(call.host.runtime.group, run)[1].error
-    except NotFound:
-        return False
-    return kept is not None and str(error_of(kept)) == str(error)
 
 
 async def start(call: Call, id_: str, message: Message, delay: float) -> Any:
@@ -80,14 +72,12 @@ async def describe(call: Call, run: str) -> Any:
 
 
 async def answer(call: Call, run: str) -> Any:
-    try:
-        value = await Run[Any](
-            RunHandleService(call.host.runtime.group, check_id(run)), PASS_THROUGH.made
-        )
-    except QuorateError as error:
-        if not _is_its_own(call, run, error):
-            raise
-        value = error
+    group = call.host.runtime.group
+    ended = await RunHandleService(group, check_id(run)).wait_ended()
+    if ended.error is None:
+        value = read_result(answer_of(group, ended), PASS_THROUGH.made)
+    else:
+        value = error_of(ended.error)
     return value, await describe(call, run)
 
 
@@ -114,11 +104,12 @@ async def watch(call: Call, run: str, after: int) -> None:
 async def pieces(call: Call, stream: str | tuple[str, str], after: int) -> None:
     """`stream` is a run's ID, or its ID and a channel."""
     run, channel = (stream, "") if isinstance(stream, str) else stream
+    items = call.host.runs.get(run).pieces(after=after, channel=channel)
     try:
-        async for piece in call.host.runs.get(run).pieces(after=after, channel=channel):
+        async for piece in items:
             after += 1
             await call.put((piece, after))
     except QuorateError as error:
-        if not _is_its_own(call, run, error):
+        if not is_failure_of_run(items, error):
             raise
         await call.put((error, after))

@@ -43,7 +43,6 @@ FIRST_SEEDS = {
     "expired-timeout-not-recorded": 260,
     "unloaded-while-waiting-for-event": 30,
     "late-message-lost": 10,
-    "warning-in-every-replay": 80,
     "continuation-never-starts": 60,
     "new-ask-id-at-each-replay": 110,
     "unanswered-put-not-repeated": 320,

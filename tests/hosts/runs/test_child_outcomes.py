@@ -223,7 +223,7 @@ async def test_run_check_lists_another_method_and_other_arguments(seconds):
         await pause(3)
         assert await check(host, lambda worker: worker.work("x", seconds)) == (0, 0)
         assert await check(host, lambda worker: worker.speak()) == (1, 0)
-        assert await check(host, lambda worker: worker.work("y", seconds)) == (0, 1)
+        assert await check(host, lambda worker: worker.work("y", seconds)) == (1, 0)
 
 
 # --- injected bugs --------------------------------------------------------------------------------

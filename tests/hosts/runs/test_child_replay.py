@@ -13,6 +13,7 @@ from tests.hosts.runs.children_support import (
     FAILING,
     HERE,
     Worker,
+    ended,
     family,
     note,
     replay,
@@ -68,7 +69,7 @@ async def test_a_call_at_the_position_of_another_suspends_the_run(call, changed)
 
 
 @pytest.mark.parametrize("call", [child, job, tell])
-async def test_other_arguments_only_give_a_warning(call):
+async def test_a_resumed_run_repeats_no_call_that_has_other_arguments(call):
     async def body(agent, worker):
         for label in (uuid.uuid4().hex, "same", "same"):
             await call(agent, "worker", label)
@@ -76,6 +77,8 @@ async def test_other_arguments_only_give_a_warning(call):
 
     async with family(body) as (_, host, run):
         await replay(host)
+        assert await ended(run) == "suspended"
+        await run.retry()
         await run
         assert "other arguments" in str((await run.timeline())["warning"])
         assert len(await effects(host)) == 3
@@ -114,6 +117,8 @@ async def test_a_run_that_ends_with_its_replay_keeps_the_warning():
         await pause(2)
         HERE["body"] = lambda agent, _: child(agent, "worker", "other")
         await replay(host, 1)
+        assert await ended(run) == "suspended"
+        await run.retry()
         await run
         assert "other arguments" in str((await run.timeline())["warning"])
 
@@ -222,7 +227,7 @@ async def unrecorded(scope, id_, wait):
 SUSPENDS = test_a_call_at_the_position_of_another_suspends_the_run
 ASKS_ONCE = test_an_exactly_once_ask_is_handled_once_in_a_step
 CANCELS = test_a_step_that_is_given_up_cancels_the_child_that_it_awaits
-WARNS = test_other_arguments_only_give_a_warning
+WARNS = test_a_resumed_run_repeats_no_call_that_has_other_arguments
 OUTLASTS = test_the_result_of_a_job_outlasts_its_queue
 
 
@@ -230,7 +235,7 @@ OUTLASTS = test_the_result_of_a_job_outlasts_its_queue
     ("target", "bug", "check"),
     [
         (
-            "call_scopes._recipient",
+            "call_scopes.recipient_of",
             lambda _: "",
             lambda: run_test(SUSPENDS, call=job, changed="elsewhere ship"),
         ),
@@ -249,7 +254,7 @@ OUTLASTS = test_the_result_of_a_job_outlasts_its_queue
             lambda *_, is_child: None,
             test_an_unfinished_child_that_moves_into_another_task_is_not_started_again,
         ),
-        ("replay.body.Body.warn_of_arguments", nothing, lambda: run_test(WARNS, call=child)),
+        ("replay.body.Body.on_other_arguments", nothing, lambda: run_test(WARNS, call=child)),
         (
             "call_scopes.StepScope.request_id",
             lambda *_: uuid.uuid4().hex,

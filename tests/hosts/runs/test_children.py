@@ -1,7 +1,6 @@
 """A call of a durable method inside a run starts one child run, which follows its parent."""
 
 import asyncio
-import uuid
 from contextlib import suppress
 
 import pytest
@@ -126,8 +125,9 @@ def test_each_retry_of_the_parent_retries_a_failed_child_once(form):
 
 
 @pytest.mark.parametrize("form", [awaited, started, with_id, step_with_id])
-async def test_a_retried_child_gets_its_new_arguments_and_its_stopped_agent_starts(form):
-    labels = ["old", "new"]
+async def test_the_stopped_agent_of_a_child_starts_after_a_retry(form):
+    labels = ["old", "new" if form in (awaited, started) else "old"]
+    expected = labels[1]
 
     async def pick():
         return labels.pop(0)
@@ -140,8 +140,8 @@ async def test_a_retried_child_gets_its_new_arguments_and_its_stopped_agent_star
         assert await ended(run) == "failed"
         await host.agents.stop("worker")
         await run.retry()
-        assert await run == "new"
-        assert "old" not in EVENTS
+        assert await run == expected
+        assert [event for event in EVENTS if event in ("old", "new")] == [expected]
 
 
 async def test_after_a_retry_only_a_finished_child_with_the_same_arguments_stays_done():
@@ -303,7 +303,8 @@ async def test_a_child_in_a_finally_block_runs_for_a_cancellation_and_again_afte
         await run.cancel()
         assert await ended(run) == "cancelled"
         assert EVENTS.count("clean") == 1
-        await run.retry()
+        [clean_up] = [one.step async for one in run.watch()]
+        await run.retry(clean_up)
         await run
         assert EVENTS.count("clean") == 2
 
@@ -367,7 +368,7 @@ async def test_a_run_that_another_caller_started_is_not_cancelled():
 
 
 @pytest.mark.usefixtures("quick_unloading")
-async def test_types_streams_random_arguments_and_ordinary_calls_by_name():
+async def test_types_streams_and_ordinary_calls_by_name():
     async def body(agent, worker):
         assert await worker.typed(Receipt("r")) == Receipt("r")
         for proxy in (worker, agent.agents.get("worker")):
@@ -375,7 +376,7 @@ async def test_types_streams_random_arguments_and_ordinary_calls_by_name():
             assert [word async for word in call] == ["word"]
             assert await call == "spoken"
         assert await agent.agents.get("worker").hear("plain") == "plain"
-        await agent.agents.get(Worker, "other").work(str(uuid.uuid4()), 15)
+        await agent.agents.get(Worker, "other").work("slow", 15)
 
     async with family(body) as (_, host, run):
         await run

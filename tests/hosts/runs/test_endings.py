@@ -156,7 +156,7 @@ async def test_a_retry_repeats_only_the_failure_that_ended_the_run(stage, /, end
         await stage.run.cancel()
     await ending(stage.run)
     down.clear()
-    await stage.run.retry()
+    await stage.run.retry("ship" if ends_by == "wrapped" else "")
     await stage.run
     assert [one for one in EFFECTS if one in ("card", "bank", "ship")] == ["bank", "ship"]
 
@@ -266,7 +266,7 @@ async def test_each_branch_of_a_cancelled_gather_finishes_its_clean_up(stage, /)
     assert [f"{what} {n}" for n in (1, 2, 9) for what in ("stop", "delete")] == EFFECTS
 
 
-async def test_a_finally_step_is_done_again_once_a_retry_gets_past_the_failure(stage, /):
+async def test_a_finally_step_keeps_its_request_id_if_a_retry_names_the_failed_step(stage, /):
     down = [True]
 
     async def ship():
@@ -280,16 +280,16 @@ async def test_a_finally_step_is_done_again_once_a_retry_gets_past_the_failure(s
         await quorate.receive("end")
 
     await stage.start(body)
-    await stage.run.retry()
+    await stage.run.retry("ship")
     await ending(stage.run)
     down.clear()
-    await stage.run.retry()
+    await stage.run.retry("ship")
     await pause(1)
     await stage.replay()
     await stage.run.send("end")
     await stage.run
-    assert EFFECTS == ["ship failed", "unlock", "ship failed", "ship", "unlock"]
-    assert KEYS[1] != KEYS[-1]
+    assert EFFECTS == ["ship failed", "unlock", "ship failed", "unlock", "ship", "unlock"]
+    assert KEYS[1] == KEYS[-1]
 
 
 async def test_a_failure_counts_as_handled_while_its_fallback_is_under_way(stage, /):

@@ -93,7 +93,7 @@ async def test_a_timeout_that_has_cancelled_a_child_is_not_taken_back():
         assert await run in ("expired", "x")
 
 
-async def test_a_replay_warns_about_a_finished_child_with_other_arguments():
+async def test_a_replay_stops_at_a_finished_child_with_other_arguments():
     labels = ["old"]
 
     async def body(agent, worker):
@@ -105,8 +105,8 @@ async def test_a_replay_warns_about_a_finished_child_with_other_arguments():
         assert (await run.timeline())["warning"] is None
         labels[0] = "new"
         await host.agents.move("parent", "b")
-        await run
-        assert "work#" in (await run.timeline())["warning"]
+        with pytest.raises(quorate.StepsChanged, match="work#"):
+            await run
 
 
 async def test_a_scheduled_run_from_before_links_continues(monkeypatch):
@@ -177,7 +177,7 @@ async def test_a_retry_sends_nothing_again_that_has_moved(kind):
     async with family(body) as (_, host, run):
         consumer = asyncio.create_task(host.queue("q").work(note))
         assert await ended(run) == "failed"
-        await run.retry()
+        await run.retry("x")
         await replay(host)
         await run
         consumer.cancel()

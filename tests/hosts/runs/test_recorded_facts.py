@@ -475,7 +475,7 @@ class Order:
     ids=["text", "dataclass", "uuid", "nested"],
 )
 @pytest.mark.parametrize("changes", [True, False])
-async def test_other_arguments_in_a_replay_cause_one_warning(stage, /, wrap, changes, caplog):
+async def test_accepted_arguments_cause_one_warning(stage, /, wrap, changes, caplog):
     numbers = itertools.count(step=changes)
 
     async def body(_):
@@ -485,11 +485,15 @@ async def test_other_arguments_in_a_replay_cause_one_warning(stage, /, wrap, cha
 
     await stage.start(body)
     await stage.replay()
+    assert (stage.run.status == "suspended") is changes
+    if changes:
+        await stage.run.retry()
+        await pause(1)
     await stage.replay()
     await stage.run.send("close")
     await stage.run
     assert ("'reserve'" in ((await stage.run.timeline())["warning"] or "")) is changes
-    assert caplog.text.count("with other arguments") == changes
+    assert caplog.text.count("run 'r': a replay called") == changes
 
 
 def test_the_checksum_accepts_any_arguments():

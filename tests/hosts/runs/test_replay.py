@@ -275,7 +275,7 @@ async def test_the_order_of_real_io_matters_only_if_a_step_shows_it(stage, /, de
         async def fetch(name):
             await real_io(takes[name])
             arrived.append(name)
-            await quorate.step(f"save/{name}", do, f"page of {takes[name]} s")
+            await quorate.step(f"save/{name}", do, f"page {name}")
 
         await asyncio.gather(fetch("a"), fetch("b"))
         await quorate.step("tell", do, arrived[0] if decides else min(arrived))

@@ -9,11 +9,18 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import run
+from quorate.hosts.runs import run_handle_service
 from quorate.hosts.runs.steps import current_run
 from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.scripted import EFFECTS, do, fail, real_io, stage, step, take_back
 
 pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def without_refusal(monkeypatch):
+    """These bodies use steps to show their clean-up, and a named step would repeat all of it."""
+    monkeypatch.setattr(run_handle_service, "retry_refusal", lambda *_: "")
 
 
 def fails_once(name, seconds=0.0):

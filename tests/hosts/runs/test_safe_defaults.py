@@ -37,6 +37,9 @@ class Account(quorate.Agent):
     async def store(self, balance):
         await self.state.put("balance", balance)
 
+    async def check(self):
+        assert await self.balance() > 0
+
     async def store_and_read(self, balance):
         await self.store(balance)
         return await self.balance()
@@ -114,6 +117,45 @@ async def test_a_step_does_not_overwrite_what_its_run_has_not_seen(other, write,
 
 
 @pytest.mark.parametrize(
+    ("reader", "is_guarded"), [("body", True), ("check", False), ("value, then check", True)]
+)
+async def test_only_a_read_that_the_run_holds_is_guarded(reader, is_guarded):
+    async def body(agent):
+        if reader == "body":
+            await agent.balance()
+        elif reader != "check":
+            await quorate.step("read", agent.balance)
+        await quorate.step("open", agent.check)
+        await quorate.receive("go on")
+        await quorate.step("check", agent.check)
+        await quorate.step("write", agent.store, 20)
+
+    async with one_on_b(Account) as (cluster, account):
+        run = await start(cluster, account.go(), body)
+        await account.add(5)
+        await run.send("go on")
+        [outcome] = await asyncio.gather(run, return_exceptions=True)
+        assert isinstance(outcome, quorate.CompareFailed) == is_guarded
+        assert await account.balance() == (105 if is_guarded else 20)
+
+
+async def test_a_run_may_write_what_its_body_has_read_again_and_again():
+    async def body(agent):
+        for number in range(3):
+            await quorate.step(f"write {number}", agent.store, await agent.balance() + 1)
+            await quorate.receive("go on")
+
+    async with one_on_b(Account) as (cluster, account):
+        run = await start(cluster, account.go(), body)
+        for _ in range(3):
+            await account.add(5)
+            await run.send("go on")
+            await pause(1)
+        await run
+        assert await account.balance() == 118
+
+
+@pytest.mark.parametrize(
     ("bug", "test", "arguments"),
     [
         (
@@ -125,6 +167,11 @@ async def test_a_step_does_not_overwrite_what_its_run_has_not_seen(other, write,
             (seen_values, "SEEN_KEYS_MAX", 0),
             test_a_step_does_not_overwrite_what_its_run_has_not_seen,
             {"other": 5, "write": "store", "balance": None},
+        ),
+        (
+            (seen_values.BodyReads, "__call__", lambda *_: None),
+            test_only_a_read_that_the_run_holds_is_guarded,
+            {"reader": "body", "is_guarded": True},
         ),
     ],
 )
