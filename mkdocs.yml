@@ -177,6 +177,7 @@ nav:
           - Storage: internals/storage.md
           - Stores: internals/stores.md
           - Agents and runs: internals/agents.md
+          - Thresholds of runs: internals/runs.md
           - Queues and topics: internals/queues.md
       - Verification:
           - Chaos tests: internals/chaos-tests.md

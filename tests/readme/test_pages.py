@@ -38,6 +38,7 @@ TESTING = [page for page in PAGES if any(one.is_test for one in blocks(page, "py
 COMMANDS = [(page, one) for page in PAGES for one in commands(page) if not Terminal.runs(one)]
 """The commands that are only parsed. `test_commands.py` runs the others."""
 INTENDED_FAILURES = {"guide-child-runs": 2, "guide-queues": 1, "guide-runs": 1, "guide-topics": 1}
+INTENDED_FAILURES |= {"reference-runs": 1}
 
 
 @pytest.mark.parametrize("page", RUNNING, ids=page_id)
