@@ -66,7 +66,7 @@ async def confirms_after(reader, where, label, meanwhile):
 
 
 async def failures_are_linked(reader):
-    await reader.sees("#failures", "Failed runs1Failed undos1Dead-lettered jobs7")
+    await reader.sees("#failures", "Failed runs1Failed or waiting undos1Dead-lettered jobs7")
     await reader.sees("#failures", "Dead-lettered messages1Dead letters of topics1")
     await reader.looks("stored-failures")
     for target, where, text in (

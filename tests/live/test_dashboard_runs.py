@@ -9,6 +9,7 @@ import pytest
 from tests.browser import chromium, window
 from tests.hosts.node.operate.failures import Stuck, line_of, start_stuck
 from tests.hosts.runs.orders import CALLS, Orders
+from tests.hosts.runs.stopped_runs import Till, suspend
 from tests.live.dashboard_shop import AGAIN, ODD, TOKENS, shop
 from tests.live.support import PHONE, Reader
 
@@ -236,3 +237,24 @@ async def test_the_list_leads_to_the_cause_of_three_stuck_runs(tmp_path):
             await reader.presses(f"[id='row {id_}'] a", id_)
             await reader.sees("#one", cause)
         await reader.looks("run-stuck")
+
+
+@pytest.mark.runner(run=asyncio.run)
+async def test_an_operator_undoes_one_run_and_resumes_another(tmp_path):
+    async with window(chromium()) as tabs, shop(tmp_path) as cluster:
+        a = cluster.hosts["a"]
+        a.agents.register(Till)
+        till = await a.agents.start(Till, "till", hints={"host": "a"}, retry=AGAIN)
+        await a.runs.start(till.typo(), request_id="typo", retry=AGAIN)
+        await suspend(a, await a.runs.start(till.random_price(), request_id="price", retry=AGAIN))
+        reader = Reader(await tabs.new_page())
+        await reader.page.goto(f"http://{a.admin_address}/")
+        await reader.signs_in(TOKENS["operate"])
+        await reader.presses("nav a", "Runs")
+        await reader.sees("[id='row typo']", "undo waits")
+        await reader.presses("[id='row typo'] a", "typo")
+        await reader.presses("#undo", "Undo")
+        await reader.sees("#steps > li:first-child .badge", "undone")
+        await reader.presses("[id='row price'] a", "price")
+        await reader.presses("#resume", "Resume")
+        await reader.sees("#about", "paid")

@@ -22,7 +22,7 @@ function failureList({ runs, undos, undos_more, agents, ...byName }) {
     h("div", link(name, placeOf(name)), letters && remark(shown(letters)))), 8, "other"));
   const named = {
     "Failed runs": total(runs ?? "many", { view: "runs", state: "failed" }),
-    [undos_more ? "Failed undos of recent runs" : "Failed undos"]: undos.length,
+    [undos_more ? "Failed or waiting undos of recent runs" : "Failed or waiting undos"]: undos.length,
     "Dead-lettered jobs": total(lettersIn(queues), { view: "queues" }),
     "Dead-lettered messages": total(agents, { view: "agents", letters: "all" }),
     "Dead letters of topics": lettersIn(topics),

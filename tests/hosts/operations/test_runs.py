@@ -9,6 +9,7 @@ from quorate import Host
 from tests.hosts.cli.support import Capture, Shell, in_shell
 from tests.hosts.client.cluster_support import PATIENT
 from tests.hosts.runs.orders import Orders
+from tests.hosts.runs.stopped_runs import UNDONE, Till, suspend
 
 pytestmark = pytest.mark.runner(run=in_shell, forward=["capsys"])
 
@@ -128,3 +129,36 @@ async def test_a_run_names_the_missing_agent_that_it_waits_for(
     await run
     await host.agents.stop("gate")
     assert run.describe()["warning"] is None
+
+
+async def test_an_operator_decides_for_runs_that_have_stopped(
+    shell: Shell, host: Host, /, capsys: Capture
+) -> None:
+    till = await host.agents.start(Till, "till")
+    UNDONE.clear()
+    for method in ("typo", "clean_up"):
+        await host.runs.start(getattr(till, method)(), request_id=method)
+    await suspend(host, await host.runs.start(till.random_price(), request_id="price"))
+    async with quorate.connect(host.admin_address, **PATIENT) as client:
+        typo = client.runs.get("typo")
+        with pytest.raises(KeyError):
+            await typo
+        with pytest.raises(KeyError):
+            await anext(typo.pieces())
+        assert typo.describe()["undo_waits"] and typo.not_undone() == ["charge"]
+        with pytest.raises(ValueError, match="blocked"):
+            await client.runs.get("clean_up")
+        with pytest.raises(quorate.Refused, match="'release'"):
+            await client.runs.get("clean_up").retry()
+    for words in (("run", "list"), ("run", "timeline", "typo")):
+        assert await shell.run(*words) == 0
+        assert "undo waits" in shell.out
+    assert await shell.run("run", "cancel", "typo") == 0
+    with pytest.raises(KeyError):
+        await host.runs.get("typo")
+    assert UNDONE == ["receipt"]
+    assert await shell.run("run", "retry", "clean_up") == 1
+    assert "'release'" in shell.err
+    assert await shell.run("run", "retry", "clean_up", "reserve") == 0
+    assert await shell.run("run", "retry", "price") == 0
+    assert await host.runs.get("price") == "paid"
