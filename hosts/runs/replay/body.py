@@ -504,7 +504,12 @@ def _digests(call: StepCall) -> Digests | None:
     function: Any = call.fn
     if isinstance(function, partial) and not call.is_internal:  # a step takes no keywords itself
         return digests_of((*function.args, *call.args), function.keywords)
-    return digests_of(call.args, {}) if call.args and not call.is_internal else None
+    if not call.args or call.is_internal:
+        return None
+    # Any durable method of a chat can answer a question, whose messages get new timestamps.
+    module = getattr(call.fn, "__module__", None) or ""
+    is_of_chat = module.startswith("quorate.hosts.ai.") and not is_proxy_method(call.fn)
+    return None if is_of_chat else digests_of(call.args, {})
 
 
 @lru_cache(maxsize=1024)
