@@ -30,6 +30,7 @@ from quorate.consistency.cache.records import (
     Flight,
     failure_of,
 )
+from quorate.core.calls.caller import Resource, recorded
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.coordination.leases import Leases
@@ -209,6 +210,16 @@ class Cache(PublicApi):
         Raises:
             Unavailable: A linearizable read could not reach a majority.
         """
+        values = await self._fresh(key, level, timeout)
+        return values[0] if values else own_copy(default)
+
+    @property
+    def _resource(self) -> Resource:
+        return Resource("cache", is_own=False)
+
+    @recorded
+    async def _fresh(self, key: str, level: str | None, timeout: float | None) -> list[Any]:
+        """Return the fresh value of a key as the only item, or no item."""
         self._watcher.start()
         machine = await self._group.read_point(level or self.options.level, timeout)
         lookup = self._reader.lookup(machine, cache_options.check_key(key))
@@ -222,8 +233,8 @@ class Cache(PublicApi):
             self._index.touch(key)
             self._counts["hits"] += 1
             with suppress(codec.Malformed):  # written by another version: treat it as a miss
-                return codec.decode_value(entry.value)
-        return own_copy(default)
+                return [codec.decode_value(entry.value)]
+        return []
 
     async def invalidate(self, key: str, **change: Unpack[WriteKeywords]) -> Applied:
         """Remove a key's value, and prevent a running computation from being cached.

@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing
+from functools import partial
 from typing import Any, Literal, NamedTuple, TypeForm
 
 from quorate.consistency.events import event as named
@@ -22,7 +23,7 @@ from quorate.consistency.events.strong import StrongStrand
 from quorate.consistency.guarantees.levels import PlainLevel, ReadLevel, default_level
 from quorate.consistency.guarantees.session import check_session
 from quorate.core.calls.acting_instance import refuse_if_replaced
-from quorate.core.calls.caller import Resource, digest, read_listing, write
+from quorate.core.calls.caller import Resource, digest, read_listing, take_over_read, write
 from quorate.core.calls.pagination import ALL_ROWS, PageBudget, check_limit, too_long
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import Unreadable, UsageError
@@ -520,6 +521,9 @@ class EventLog:
                 f"fold_version={fold_version!r} needs name=, which identifies the fold"
             )
         how = self._how(level, session, timeout)
+        latest = partial(self.version, level=level, session=session, timeout=timeout)
+        if at == "latest" and (version := take_over_read(self, "rebuild", latest)):
+            at = await version  # a body's replay folds the same events
         target = await self._target(None if at == "latest" else at, how)
         return await self._fold_runner.rebuild(
             fold, initial, target, how, name=name, fold_version=fold_version

@@ -13,6 +13,7 @@ from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.store import Store
 from quorate.consistency.store.writes import wait_for_actor
+from quorate.core.calls.caller import unrecorded
 from quorate.core.errors import NoQuorum, Unreadable
 from quorate.core.group.fenced_commands import refuse_weak_write
 from quorate.core.group.group import Group
@@ -98,7 +99,8 @@ class StoreLogStorage(BaseLogStorage):
         if self._keyspace.whole and (level == "local" or session is not None):
             return self.peek(key)  # the caller has awaited `wait_readable`
         try:
-            return await self._store.get(key, level=level, session=session, timeout=timeout)
+            with unrecorded():
+                return await self._store.get(key, level=level, session=session, timeout=timeout)
         except Unreadable as error:
             return decoded(error.data or None)
 
@@ -125,13 +127,15 @@ class StoreLogStorage(BaseLogStorage):
         if self._keyspace.whole and session is None:
             return [decoded(value) for value in self._keyspace.view(key).siblings]
         level = "local" if session is None else "session"
-        return await self._store.siblings(key, level=level, session=session, timeout=timeout)
+        with unrecorded():
+            return await self._store.siblings(key, level=level, session=session, timeout=timeout)
 
     async def elements(self, key: str, session: Any, timeout: float | None) -> list[str]:
         level = "local" if session is None else "session"
-        elements = await self._store.read_crdt(
-            key, "g_set", level=level, session=session, timeout=timeout
-        )
+        with unrecorded():
+            elements = await self._store.read_crdt(
+                key, "g_set", level=level, session=session, timeout=timeout
+            )
         return [element for element in elements or () if isinstance(element, str)]
 
     async def add(self, key: str, element: str, options: dict[str, Any]) -> None:

@@ -50,6 +50,7 @@ from quorate.core.calls.caller import (
     current_caller,
     perform,
     read_listing,
+    recorded,
     write,
 )
 from quorate.core.calls.pagination import ALL_ROWS, Page, Pages, cut, following, too_long
@@ -461,8 +462,8 @@ class Store[V = Any](PublicApi, TypedKeys):
             return typed.read(found, type, self._describe(key))
         if (caller := current_caller.get()) is not None:
             read = Read(self._resource, key, partial(self.get, key, default=default, **options))
-            if recorded := caller.read_key(read, default):
-                return await recorded
+            if record := caller.read_key(read, default):
+                return await record
         if (
             (options == LOCALLY or (not options and self._level != "strong"))
             and self._parts.agreed
@@ -484,6 +485,7 @@ class Store[V = Any](PublicApi, TypedKeys):
             raise siblings_error(self._core.what(key), view, self._defaults.siblings_max)
         return self._shown(key, view.value, default)
 
+    @recorded
     async def get_entry(self, key: str, **options: Unpack[ReadOptions]) -> Entry[V]:
         """Read a key with its version and its concurrent values.
 
@@ -514,6 +516,7 @@ class Store[V = Any](PublicApi, TypedKeys):
             seen.host,
         )
 
+    @recorded
     async def siblings(self, key: str, **options: Unpack[ReadOptions]) -> list[V]:
         """Read all concurrent values of a key. The next write of the key replaces them.
 
@@ -531,6 +534,7 @@ class Store[V = Any](PublicApi, TypedKeys):
         view = (await self._read(key, options)).view
         return [codec.show_value(value, self._what, key) for value in view.siblings]
 
+    @recorded
     async def read_crdt(
         self, key: str, kind: str, among: Among = None, **options: Unpack[ReadOptions]
     ) -> Any:

@@ -8,7 +8,7 @@ any other caller performs it at once. Code without a caller skips all of this.
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Generator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
 from functools import partial, wraps
 from hashlib import blake2b
@@ -62,7 +62,7 @@ class Read[R](NamedTuple):
 
     resource: Resource
     query: str
-    """The key, or for a listing a text that no other listing of the resource has."""
+    """The key, or else a text that tells it from the other reads of the resource."""
     fetch: Callable[[], Awaitable[R]]
 
 
@@ -104,6 +104,10 @@ class Caller:
 
         The read calls this again, so it must then be made as another caller.
         """
+        return None
+
+    def read_value[R](self, read: Read[R]) -> Awaitable[R] | None:
+        """Take over any other read that is no listing, or return None. See `read_key`."""
         return None
 
     def read_listing[R](self, read: Read[R]) -> Awaitable[R]:
@@ -169,6 +173,41 @@ def read_listing[R](
         return fetch()
     resource = handle._resource  # pyright: ignore[reportPrivateUsage]
     return caller.read_listing(Read(resource, f"{type(handle).__name__} {query!a}", fetch))
+
+
+def take_over_read[R](
+    handle: Handle, query: str, fetch: Callable[[], Awaitable[R]]
+) -> Awaitable[R] | None:
+    """Return the result of a read if the current caller records it, and otherwise None."""
+    if (caller := current_caller.get()) is None:
+        return None
+    resource = handle._resource  # pyright: ignore[reportPrivateUsage]
+    return caller.read_value(Read(resource, query, fetch))
+
+
+def read_value[R](handle: Handle, query: str, fetch: Callable[[], Awaitable[R]]) -> Awaitable[R]:
+    """Read cluster state. `hosts/agents/model/write_results.py` must know its result's class."""
+    return take_over_read(handle, query, fetch) or fetch()
+
+
+def recorded[F: Callable[..., Awaitable[Any]]](method: F) -> F:
+    """Apply `read_value` to a method of a `Handle`."""
+
+    @wraps(method)
+    async def call(self: Handle, *args: Any, **options: Any) -> Any:
+        if current_caller.get() is None:
+            return await method(self, *args, **options)
+        # A replay may compute a number anew, and an object may have another address.
+        names = [one for one in (*args, *options.values()) if type(one) is str]
+        query = f"{method.__name__} {names!a}"
+        return await read_value(self, query, partial(method, self, *args, **options))
+
+    return cast(F, call)
+
+
+def unrecorded() -> AbstractContextManager[None]:
+    """Keep a body from recording the reads of a block, because they are quorate's own."""
+    return calling_as(Caller())
 
 
 def check_claim(what: str) -> None:

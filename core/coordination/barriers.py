@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final
 
+from quorate.core.calls.caller import Resource, recorded
 from quorate.core.calls.retry import Backoff, OutcomeTracker
 from quorate.core.coordination.claims import Claims, LocalParties
 from quorate.core.coordination.guard_and_barrier_rows import (
@@ -71,6 +72,11 @@ class Barrier:
         self._ttl_s = TTL_S if ttl is None else ttl
         self._rows = Rows(self._transport, BARRIERS, name, f"barrier {name!r}")
 
+    @property
+    def _resource(self) -> Resource:
+        return Resource(self.name, is_own=False)
+
+    @recorded
     async def waiting(self, *, timeout: float | None = None) -> int:
         """Count the parties that are waiting.
 

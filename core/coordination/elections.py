@@ -7,6 +7,7 @@ intermediate ones. The group's event history has them all.
 from collections.abc import AsyncIterator
 from typing import Any, NamedTuple, TypeForm, Unpack
 
+from quorate.core.calls.caller import Resource, recorded
 from quorate.core.coordination.claims import Claim, Claims
 from quorate.core.coordination.holders import Holder, holding
 from quorate.core.coordination.kv import Level
@@ -111,6 +112,10 @@ class Election:
         self._group = claims.group
         self.name = name
 
+    @property
+    def _resource(self) -> Resource:
+        return Resource(self.name, is_own=False)
+
     def campaign(
         self,
         value: Any = None,
@@ -153,6 +158,7 @@ class Election:
             holder=holder,
         )
 
+    @recorded
     async def leader(
         self, *, level: Level = "linearizable", timeout: float | None = None
     ) -> Leader:
@@ -171,6 +177,7 @@ class Election:
         record = await self._group.read(level, timeout, Machine.election, self.name)
         return leader_of(self.name, record)
 
+    @recorded
     async def holders(
         self, *, level: Level = "linearizable", timeout: float | None = None
     ) -> list[Holder]:

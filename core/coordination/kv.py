@@ -17,6 +17,7 @@ from quorate.core.calls.caller import (
     current_caller,
     perform,
     read_listing,
+    recorded,
     write,
 )
 from quorate.core.calls.pagination import Page, Pages, check_limit
@@ -667,6 +668,7 @@ class KV:
         row = await self._row(check_text(key), level, timeout)
         return None if row is None else record_of(row)
 
+    @recorded
     async def ttl(self, key: str, *, timeout: float | None = None) -> float | None:
         """Read how long a key has left to live.
 
@@ -693,8 +695,8 @@ class KV:
     async def _row(self, key: str, level: Level, timeout: float | None) -> KvRecord | None:
         if (caller := current_caller.get()) is not None:
             read = Read(self._resource, key, partial(self._row, key, level, timeout))
-            if recorded := caller.read_key(read, None):
-                return await recorded
+            if record := caller.read_key(read, None):
+                return await record
         row = await self._group.read(level, timeout, Machine.kv_get, key, self._ns)
         if row is not None and row.value[:1] == MARK:
             row = await self._group.large.current_row(row, self._ns, timeout)

@@ -6,6 +6,7 @@ outside the cluster must do the same, by rejecting a token lower than one it has
 
 from typing import Final
 
+from quorate.core.calls.caller import Resource, recorded
 from quorate.core.coordination.claims import Claim
 from quorate.core.coordination.holders import Holder
 from quorate.core.coordination.kv import Level
@@ -51,6 +52,10 @@ class Lock(Claim):
         The token grows with every grant of the lock. Simultaneous holders can have the same token.
         """
         return self._token
+
+    @property
+    def _resource(self) -> Resource:
+        return Resource(self.name, is_own=False)
 
     async def __aenter__(self) -> Lock:
         await self._enter()
@@ -107,6 +112,7 @@ class Lock(Claim):
         if grant.why_lost:
             raise grant.error()
 
+    @recorded
     async def holders(
         self, *, level: Level = "linearizable", timeout: float | None = None
     ) -> list[Holder]:

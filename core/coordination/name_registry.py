@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, NamedTuple, TypeForm
 from weakref import WeakValueDictionary
 
-from quorate.core.calls.caller import read_listing
+from quorate.core.calls.caller import read_listing, read_value, recorded
 from quorate.core.calls.pagination import Page, Pages, check_limit
 from quorate.core.calls.retry import OutcomeTracker, Retry
 from quorate.core.coordination.kv import Level
@@ -365,7 +365,10 @@ class Registry:
         Raises:
             Unavailable: The cluster did not answer in time.
         """
-        row = await self._group.read(level, timeout, Machine.name, check_text(name, "a name"))
+        check_text(name, "a name")
+        row = await read_value(
+            self, f"name {name}", lambda: self._group.read(level, timeout, Machine.name, name)
+        )
         return None if row is None else name_of(row)
 
     def list(
@@ -438,6 +441,7 @@ class Registry:
         pattern = patterns.containing(text)
         return self.list(pattern, limit=limit, after=after, level=level, timeout=timeout)
 
+    @recorded
     async def count(
         self, prefix: str = "", *, level: Level = "local", timeout: float | None = None
     ) -> int:

@@ -58,7 +58,7 @@ def intent_of(command: Sequence[Any], *, is_timeless: bool = False) -> list[Any]
         of_part = partial(intent_of, is_timeless=is_timeless)
         return [compares, *(list(map(of_part, branch)) for branch in command[2:])]
     if is_timeless and has_ttl(command):
-        command = (*command[:4], 0, *command[5:])
+        return intent_of((*command[:4], 0, *command[5:]))
     if op in (ops.PUT, ops.COMPARE_AND_SET):
         key, value, lease = command[2:5]
         expiry = bool(lease) if isinstance(lease, int) else lease[0]

@@ -170,8 +170,9 @@ class IdempotentProposer:
             # Only the plain form lets another attempt of the same work change the arguments.
             forms = [with_timeless(fingerprint, digest(timeless))]
             forms += [fingerprint] * (len(fingerprint) == 3 * DIGEST_BYTES)
-        key, shape = key_of(scope, name), op if shape is None else shape
-        onces = [commands.once(key, shape, command, form) for form in forms]
+        key = key_of(scope, name)
+        kind: int = op if shape is None else shape
+        onces = [commands.once(key, kind, command, form) for form in forms]
         attempt = partial(self._attempt, onces, size_bytes + ONCE_OVERHEAD_BYTES, name)
         return await self.again(attempt, timeout=timeout, request_id=name, retry=retry)
 

@@ -7,6 +7,7 @@ import json
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
+from quorate.core.calls.caller import unrecorded
 from quorate.core.errors import QuorateError
 from quorate.hosts.agents.model.envelope import decode_call
 from quorate.hosts.ai import files
@@ -33,7 +34,8 @@ class PageMessages:
 
     async def get(self, run: str) -> Any:
         """Return the message of an answer, or None if no browser has asked for it."""
-        return json.loads(await PATIENT.call(self._state.get, PREFIX + run) or "null")
+        with unrecorded():
+            return json.loads(await PATIENT.call(self._state.get, PREFIX + run) or "null")
 
     async def put(self, run: str, message: str) -> None:
         """In a turn: store a message, and delete those that no answer needs any longer."""

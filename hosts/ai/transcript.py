@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from pydantic_ai.messages import ModelMessage
 
-from quorate.core.calls.caller import Caller, calling_as
+from quorate.core.calls.caller import unrecorded
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import Fenced, Unavailable, Unreadable
 from quorate.core.system.tasks import resolve
@@ -54,9 +54,8 @@ class Transcript:
 
         Do not call it after `append` in the same turn, which may yet be rolled back.
         """
-        state = self._activation.state
         while True:
-            base = await PATIENT.call(state.get, BASE)
+            base = await self._get(BASE)
             known = self._known
             if base != self._base or (version is not None and known.version > version):
                 known = await self._start(base)
@@ -66,7 +65,7 @@ class Transcript:
                         known.apply(event)
                 if version is not None and known.version > version:  # another reader went on
                     continue
-            if base != await PATIENT.call(state.get, BASE):
+            if base != await self._get(BASE):
                 continue  # compacted meanwhile
             if known is None:
                 raise Unreadable(f"chat {self._activation.name!r}: events are missing", b"")
@@ -74,6 +73,10 @@ class Transcript:
                 self._known = known
                 self._base = base
             return known.copy()
+
+    async def _get(self, key: str) -> Any:
+        with unrecorded():  # a replay needs the present base, and a file is stored already
+            return await PATIENT.call(self._activation.state.get, key)
 
     async def _start(self, base: Any) -> Conversation | None:
         """Return the conversation at the base, or None if events of it have been deleted."""
@@ -94,7 +97,7 @@ class Transcript:
         log = self._activation.state.events(LOG, consistency="strong")
         read = partial(log.read, level="linearizable", limit=PAGE_EVENTS)
         while last is None or first <= last:
-            with calling_as(Caller()):  # or an answer's run would record the whole conversation
+            with unrecorded():  # or an answer's run would record the whole conversation
                 events = await PATIENT.call(read, first, last)
             for event in events:
                 yield event.number, event.value
@@ -106,7 +109,7 @@ class Transcript:
     async def parts(self, messages: Sequence[ModelMessage]) -> dict[str, bytes]:
         """Return the stored parts of the files that the messages refer to, by key."""
         keys = [key for file in files.references(messages) for key in file.part_keys()]
-        found = {key: await PATIENT.call(self._activation.state.get, key) for key in keys}
+        found = {key: await self._get(key) for key in keys}
         return {key: data for key, data in found.items() if data is not None}
 
     async def store_parts(self, parts: Mapping[str, bytes]) -> None:

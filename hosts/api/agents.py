@@ -17,6 +17,7 @@ from typing import (
 )
 
 from quorate.core.calls.background_calls import resends_refusals, wait_for_earlier_turns
+from quorate.core.calls.caller import Resource, read_value, recorded
 from quorate.core.calls.pagination import check_limit
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import Retry
@@ -673,6 +674,10 @@ class Agents(PublicApi):
         """
         return self._service.look(name)
 
+    @property
+    def _resource(self) -> Resource:
+        return Resource("agents", is_own=False)
+
     async def whereis(self, name: str, *, timeout: float | None = None) -> Location:
         """Ask an agent's host for the agent's location and status.
 
@@ -689,7 +694,11 @@ class Agents(PublicApi):
             AgentNotFound: The agent does not exist.
             Unavailable: The cluster did not answer in time, and the agent is unknown locally.
         """
-        return await self._service.whereis(timeout, name)
+
+        async def fetch() -> tuple[Any, ...]:
+            return tuple(await self._service.whereis(timeout, name))
+
+        return Location(*await read_value(self, f"whereis {name}", fetch))
 
     def list(
         self,
@@ -796,6 +805,7 @@ class Agents(PublicApi):
 
     # --- inspection -------------------------------------------------------------------------------
 
+    @recorded
     async def describe(self, name: str, *, timeout: float | None = None) -> dict[str, Any]:
         """Ask an agent's host for the agent's status and statistics.
 
@@ -814,6 +824,7 @@ class Agents(PublicApi):
         """
         return await self._service.describe(timeout, name)
 
+    @recorded
     async def inspect(
         self, name: str, *, limit: int = 1000, timeout: float | None = None
     ) -> dict[str, Any]:

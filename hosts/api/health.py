@@ -270,6 +270,7 @@ KINDS: Final = (
     "paused",
     "runs_suspended",
     "undo_waits",
+    "journal_full",
     "queue_unserved",
     "topic_backlog",
     "messages_deleted",
@@ -643,6 +644,13 @@ def _of_token_files(host: str, report: Report) -> Iterator[DetectedProblem]:
 def _of_persistent_errors(host: str, report: Report) -> Iterator[DetectedProblem]:
     for what, remedy in report.get("deletions", ()):
         yield DetectedProblem("messages_deleted", [], what, remedy)
+    if runs := report.get("full_journals"):
+        what = f"the journal of {_count(len(runs), 'run')} on host {host} no longer records"
+        remedy = (
+            "A replay of such a run reads afresh, and may take another path. Move its loops and "
+            "large reads into a step, or call `quorate.continue_as_new()`."
+        )
+        yield DetectedProblem("journal_full", [], what, remedy, ", ".join(map(repr, runs[:3])))
     shown = report.get("lasting_errors", [])[:PERSISTENT_ERRORS_SHOWN]
     remedy = "It is retried automatically. Fix the cause that the error names."
     for one in shown:

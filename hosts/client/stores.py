@@ -7,6 +7,7 @@ session run one at a time.
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 
 from quorate.consistency.guarantees.session import Session
@@ -19,7 +20,7 @@ from quorate.consistency.store.store import Store
 from quorate.consistency.store.typed_store import TypedStore
 from quorate.core.calls.acting_instance import refuse_if_replaced
 from quorate.core.calls.background_calls import resends_refusals
-from quorate.core.calls.caller import write
+from quorate.core.calls.caller import Read, current_caller, recorded, write
 from quorate.core.errors import (
     ForgedToken,
     SessionLost,
@@ -194,15 +195,22 @@ class RemoteStore(Store):
     async def get(self, key: str, *, type: Any = None, default: Any = None, **options: Any) -> Any:
         if type is not None:
             return await super().get(key, type=type, default=default, **options)
+        if (caller := current_caller.get()) is not None:
+            read = Read(self._resource, key, partial(self.get, key, default=default, **options))
+            if record := caller.read_key(read, default):
+                return await record
         found = await self._read_remote("get", {**options, "default": ()}, check_key(key))
         return default if found == () else found  # no stored value comes back as a tuple
 
+    @recorded
     async def get_entry(self, key: str, **options: Any) -> Entry:
         return await self._read_remote("get_entry", options, check_key(key))
 
+    @recorded
     async def siblings(self, key: str, **options: Any) -> list[Any]:
         return await self._read_remote("siblings", options, check_key(key))
 
+    @recorded
     async def read_crdt(self, key: str, kind: str, among: Among = None, **options: Any) -> Any:
         return await self._read_remote("read_crdt", options, check_key(key), kind, among)
 

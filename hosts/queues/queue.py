@@ -14,7 +14,14 @@ from typing import Any, Final, Literal, TypedDict, Unpack
 
 from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.calls.background_calls import call_context, wait_for_earlier_turns
-from quorate.core.calls.caller import Resource, current_caller, digest, read_listing
+from quorate.core.calls.caller import (
+    Resource,
+    current_caller,
+    digest,
+    read_listing,
+    read_value,
+    recorded,
+)
 from quorate.core.calls.pagination import PAGE_ROWS, Page, Pages
 from quorate.core.calls.retry import OutcomeTracker, Retry, retry_of
 from quorate.core.errors import (
@@ -561,7 +568,8 @@ class Queue[V = Any]:
             return job
         ref = self._ref
         read = partial(self._jobs.get, self._transport.seconds(timeout), self.name, id)
-        return Job(ref, await ref.current(read, partial(ref.with_value, timeout=timeout)))
+        fetch = partial(ref.current, read, partial(ref.with_value, timeout=timeout))
+        return Job(ref, await read_value(self, f"job {id}", fetch))
 
     def list(self, *, status: str = "", after: str = "", limit: int | None = None) -> Pages[Job[V]]:
         """List the jobs in ID order. Values over 1,000,000 bytes are not loaded: see `Job.value`.
@@ -590,6 +598,7 @@ class Queue[V = Any]:
 
         return Pages(read, after, limit, "Queue.list", shown=attrgetter("_view"))
 
+    @recorded
     async def describe(self, *, timeout: float | None = None) -> dict[str, Any]:
         """Return the queue's current figures.
 

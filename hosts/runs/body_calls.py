@@ -1,13 +1,13 @@
-"""Records the calls of a body that name no `delivery`: asks, tells, puts, publishes and writes.
+"""Records the calls of a body that name no `delivery`: its messages, writes and reads.
 
 Each has a request ID that its position determines, and is an internal step or a link. The journal
 cannot take a call that an earlier execution has passed without a record, as before an upgrade or a
 deploy, nor one beyond its limits. Such a call is sent again in each replay, like that of a retried
 step, and takes effect once under its ID.
 
-A listing is recorded like an ask without effect, because a loop over other rows would match its
-calls with the wrong records. A read of one key is recorded only before the body writes that key.
-Otherwise a replay would see that write too early, and take another path.
+A read is recorded like an ask without effect. If the journal cannot take the read of a key, or not
+before command version 13, that is still recorded once the body writes the key. Otherwise a replay
+would see that write too early, and take another path.
 """
 
 import asyncio
@@ -18,11 +18,12 @@ from functools import partial
 from itertools import batched, starmap
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.calls.caller import Effect, Read, Resource
+from quorate.core.calls.caller import Effect, Read, Resource, unrecorded
 from quorate.core.errors import UsageError
-from quorate.core.group.fingerprints import first_write_wins
+from quorate.core.machine.large_values import size_of
 from quorate.core.system.tasks import shield
 from quorate.core.values import codec
+from quorate.core.version import CALL_RULES_VERSION
 from quorate.hosts.agents.model.argument_checksum import checksum
 from quorate.hosts.agents.model.argument_digests import Content
 from quorate.hosts.agents.model.repeated_attempts import (
@@ -34,6 +35,7 @@ from quorate.hosts.agents.model.repeated_attempts import (
     tracked,
 )
 from quorate.hosts.agents.model.write_results import pack, unpack
+from quorate.hosts.runs.call_matcher import VALUE_READ
 from quorate.hosts.runs.call_scopes import BodyScope, StepScope, content_of, current_scope
 from quorate.hosts.runs.child_links import Link
 from quorate.hosts.runs.replay.tasks import digest
@@ -41,9 +43,10 @@ from quorate.hosts.runs.rows import READ, WRITES_AT_ONCE, StepRow
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX
 
 if TYPE_CHECKING:
+    from quorate.core.group.group import Group
     from quorate.core.group.transport import GroupTransport
 
-LISTING_BYTES_MAX: Final = 30 << 20
+RESULT_BYTES_MAX: Final = 30 << 20
 READS_BYTES_MAX: Final = 8 << 20
 READ_ROW_BYTES: Final = 200
 
@@ -54,7 +57,7 @@ class BodyCalls(IdempotentAttempt):
     def __init__(
         self,
         scope: BodyScope,
-        group: GroupTransport | None,
+        group: Group | None,
         owner: str,
         retry_id: str,
         refuse_claim: Callable[[str], None],
@@ -138,23 +141,42 @@ class BodyCalls(IdempotentAttempt):
         if not self._records(read.resource):
             return await read.fetch()
         name, link = self.name(f"list {digest(read.query):015x} of {read.resource.name}", "")
-        if link is None:
-            return await read.fetch()
+        return await (read.fetch() if link is None else self._record(name, link, read.fetch))
+
+    def read_value[R](self, read: Read[R]) -> Awaitable[R] | None:
+        if not self._records(read.resource):
+            return None
+        # A dry run has no group, and starts nothing.
+        may_be_new = not self._group or self._group.machine.command_version >= CALL_RULES_VERSION
+        label = f"{digest(read.query):015x} of {_label(read.resource.name)}"
+        named = self.scope.matcher.name_read(label, may_be_new=may_be_new)
+        return named and self._record(*named, read.fetch)
+
+    async def _record[R](self, name: str, link: Link, fetch: Callable[[], Awaitable[R]]) -> R:
+        """Make a read as an internal step, or return its recorded result."""
         fresh: list[R] = []
+        matcher = self.scope.matcher
 
         async def call(step: StepScope) -> bytes:
             self.scope.link_soon(name, link)
             step.note_read()
-            fresh.append(await read.fetch())
+            fresh.append(await fetch())
             with suppress(UsageError):  # what the journal cannot take must not fail the run
                 data = codec.encode_value(pack(fresh[-1]))
-                return data if len(data) <= LISTING_BYTES_MAX else b""
+                return data if len(data) <= RESULT_BYTES_MAX else b""
             return b""
 
         data = await self.scope.record(name, call, is_implicit=True)
+        if name.startswith(VALUE_READ) and (row := self.scope.rows.get(name)):
+            matcher.read_bytes += size_of(row.value)
+        if not data:
+            matcher.on_full()
         if fresh:
             return fresh[-1]
-        return unpack(codec.decode_value(data)) if data else await read.fetch()
+        if data:
+            return unpack(codec.decode_value(data))
+        with unrecorded():
+            return await fetch()
 
     def read_key(self, read: Read[Any], missing: object) -> Awaitable[Any] | None:
         if not self._records(read.resource):
@@ -165,7 +187,13 @@ class BodyCalls(IdempotentAttempt):
     async def _read(self, name: str, read: Read[Any], missing: object) -> Any:
         if (row := self.scope.rows.get(name)) is not None:
             return unpack(codec.decode_value(row.value)) if row.value else missing
-        with first_write_wins():  # outside this attempt, the read is an ordinary one
+
+        async def as_list() -> list[Any]:
+            return [] if (result := await read.fetch()) is missing else [result]
+
+        if record := self.read_value(Read(read.resource, read.query, as_list)):
+            return next(iter(await record), missing)
+        with unrecorded():
             result = await read.fetch()
         if self._reads_bytes < READS_BYTES_MAX:
             data = b"" if result is missing else codec.encode_value(pack(result))

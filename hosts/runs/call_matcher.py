@@ -7,10 +7,12 @@ same place shows that the call's arguments have changed: see `HistoryPoint`.
 
 import sys
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from quorate.core.errors import Unavailable
 from quorate.hosts.agents.model.argument_digests import digests_in
+from quorate.hosts.agents.model.envelope import error_of
 from quorate.hosts.runs.child_links import Link, link_of
 from quorate.hosts.runs.rows import LINK, OWN, StepRow, kind_of
 
@@ -20,7 +22,12 @@ if TYPE_CHECKING:
 
 CALLS_MAX: Final = 10_000
 BYTES_MAX: Final = 64 << 20
-"""The limits on the plain calls that a journal records, and on their results."""
+"""The limits on the plain calls that a journal records, and on their results.
+
+Reads other than listings have the same limits of their own, so that polling crowds out no write.
+"""
+VALUE_READ: Final = "read "
+"""Begins the names of those reads."""
 
 
 class HistoryPoint(NamedTuple):
@@ -62,6 +69,10 @@ class CallMatcher:
             self._untaken[link.content][name] = None
         self._taken: set[str] = set()
         self.result_bytes = 0
+        self.read_bytes = 0
+        """The part of `result_bytes` that belongs to `name_read`."""
+        self._reads = 0
+        self.on_full: Callable[[], object] = tuple[str, ...]
 
     def position(self, label: str) -> str:
         """Count a call with this label, and return a name that every replay gives it."""
@@ -84,15 +95,50 @@ class CallMatcher:
         name = self.position(label)
         name = self._with_content(name, content, place) or self._at_place(name, content, place)
         self._taken.add(name)
+        size_bytes = self.result_bytes - self.read_bytes
         if name in self._links:
             del self._untaken[self._links[name][0].content][name]
-        elif name not in history.rows:
-            is_full = len(self._taken) > CALLS_MAX or self.result_bytes >= BYTES_MAX
-            if is_full or history.is_catching_up:
-                return name, None
+        elif name not in history.rows and not self._has_room(len(self._taken), size_bytes):
+            return name, None
         return name, Link(
             name, content, self._retries, place=list(place), arguments=digests_in(content)
         )
+
+    def name_read(self, label: str, *, may_be_new: bool) -> tuple[str, Link] | None:
+        """Return the name and the link of the next read, unless the journal cannot take it.
+
+        Equal reads are common, so one that an earlier execution has not recorded must not get the
+        record of a later one.
+        """
+        place = self.point()
+        label = VALUE_READ + label
+        name = self.position(label)
+        untaken = self._untaken.get(label, {})
+        then = self._links[name][1] if name in untaken else None
+        if then is None or (then.code != place.code and then.after_result > place.after_result):
+            point = place.after_result
+            alike = (one for one in untaken if self._links[one][1].after_result == point)
+            name = next(alike, "") or self._free(name)
+        if name in untaken:
+            del untaken[name]
+        elif name not in self._history.rows and not (
+            may_be_new and self._has_room(self._reads + 1, self.read_bytes)
+        ):
+            return None
+        self._reads += 1
+        return name, Link(name, label, self._retries, place=list(place))
+
+    def _free(self, name: str) -> str:
+        while name in self._links:
+            name += "+"
+        return name
+
+    def _has_room(self, calls: int, size_bytes: int) -> bool:
+        """Return whether the journal can take a call that has no record, and report a full one."""
+        if calls > CALLS_MAX or size_bytes >= BYTES_MAX:
+            self.on_full()
+            return False
+        return not self._history.is_catching_up
 
     def _with_content(self, position: str, content: str, now: HistoryPoint) -> str:
         names = self._untaken.get(content, {})
@@ -118,21 +164,31 @@ class CallMatcher:
         return name
 
 
-def last_reads(rows: Mapping[str, StepRow], *, after_effects: bool = False) -> list[str]:
-    """Return the asks without effect that follow the last step, sleep or receive.
+def last_reads(rows: Mapping[str, StepRow], dropped: Collection[str] = ()) -> list[str]:
+    """Return the reads that follow the last step, sleep, receive and plain call with an effect.
 
-    With `after_effects`, they must also follow the last plain call that had an effect. Otherwise a
-    fresh result could lead to another call at its place, which would be taken for a repeat.
+    A fresh result of an earlier read could show that call's own effect, or lead to another call at
+    its place. `dropped` has the rows that are being deleted.
     """
-    kept = [
+    kept = {name: row for name, row in rows.items() if name not in dropped}
+    points = [
         row.number
-        for name, row in rows.items()
+        for name, row in kept.items()
         if kind_of(name) in ("step", "sleep", "receive")
         if row.ended and row.before != OWN and not row.cleanup
     ]
-    reads = {name: row.number for name, row in rows.items() if row.is_read}
-    for name, (_, place) in _links(rows).items() if after_effects else ():
-        if name not in reads and not place.is_clean_up:
-            kept.append(place.after_result)
-    last = max(kept, default=0)
-    return [name for name, number in reads.items() if number > last]
+    for name, (_, place) in _links(rows).items():
+        if not place.is_clean_up and _has_effect(name, rows.get(name), is_kept=name in kept):
+            points.append(place.after_result)
+    last = max(points, default=0)
+    return [name for name, row in kept.items() if row.is_read and row.number > last]
+
+
+def _has_effect(name: str, row: StepRow | None, *, is_kept: bool) -> bool:
+    """Return whether a plain call may have had an effect that the run does not mean to repeat."""
+    if row is None:  # a tell, or a call that was cancelled or dropped
+        return not name.startswith((VALUE_READ, "list "))
+    if row.is_read or is_kept:
+        return not row.is_read
+    error = row.error and error_of(row.error)
+    return isinstance(error, Unavailable) and error.outcome != "not_applied"

@@ -157,9 +157,7 @@ class RunExecution:
             await self._suspend(reason, Outcome(), awaits_move=True)
         elif outcome.mismatch and not (outcome.error is not None and self._is_new(run)):
             if outcome.bug is not None:  # the cause may be in the data, so it reads afresh
-                await asyncio.gather(
-                    *map(journal.erase_step, last_reads(journal.steps, after_effects=True))
-                )
+                await asyncio.gather(*map(journal.erase_step, last_reads(journal.steps)))
             await self._suspend(outcome.mismatch[:REASON_CHARS_MAX], outcome)
         elif outcome.arguments is None and await self._takes_late_message(body):
             self.has_continued = True
@@ -256,6 +254,7 @@ class RunExecution:
         body.mistakes_fail = self._has_call_rules()
         executor.sequencer = body.sequencer
         body.record_plain_calls(self._group)
+        body.on_full = partial(activation.host.services.runs.note_full, self.id, run.generation)
         if live is not None:
             body.calls.children = self._work.children
             self._work.children.moved_to = body.calls.moved_to

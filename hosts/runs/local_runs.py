@@ -19,6 +19,7 @@ from quorate.core.group.cluster_time import REPORT_DELAY_MS
 from quorate.core.machine import commands
 from quorate.core.machine.watches import changed_keys
 from quorate.core.machine.write_batch import OPEN_RUNS
+from quorate.core.structures.dicts import drop_oldest
 from quorate.core.system.clock import NO_TIMER, Timer
 from quorate.core.system.fence import Fence, current_fence
 from quorate.core.telemetry.tracing import capture
@@ -96,6 +97,7 @@ OTHER_KEY: Final = (
     "is exclusive, but a run with key= or of a schedule with overlap=False does not wait for the "
     "agent's other runs. Start its runs without these options"
 )
+FULL_JOURNALS_MAX: Final = 100
 
 
 class LocalRuns(Deliveries):
@@ -127,8 +129,24 @@ class LocalRuns(Deliveries):
         """How many runs have ended on this host, by status."""
         self.tokens: dict[str, Counter[str]] = {}
         """The tokens of the model requests of this host's runs, by model and kind."""
+        self._full: dict[str, int] = {}
+        """The latest runs whose journals had no room for a call, with their generations."""
         self._group.requests.handle(ACTIVE, self._on_asked)
         self._group.requests.handle(POSITIONS, self._on_positions)
+
+    def note_full(self, id_: str, generation: int) -> None:
+        """Remember for `full_journals` that a run's journal has no room."""
+        self._full[id_] = generation
+        drop_oldest(self._full, FULL_JOURNALS_MAX)
+
+    def full_journals(self) -> list[str]:
+        """Return the open runs that have made an unrecorded call on this host."""
+        runs = {id_: stored_run(self._group.machine, id_) for id_ in self._full}
+        return [
+            id_
+            for id_, run in runs.items()
+            if run and not run.is_over and run.generation == self._full[id_]
+        ]
 
     def _on_positions(self, peer: str, ids: list[Any], reply: Callable[[object], None]) -> None:
         reply({id_: list(self._live[id_].position()) for id_ in map(str, ids) if id_ in self._live})

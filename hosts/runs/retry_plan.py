@@ -197,7 +197,8 @@ def retry_writes(
             groups.append(writes)
     # A repeat of the call needs `step`, and a step of the clean-up to decide in the same way.
     groups += [final_writes] if final_writes else []
-    return [groups[0], *([delete(name)] for name in last_reads(kept)), *groups[1:]]
+    reads = last_reads(rows, rows.keys() - kept)
+    return [groups[0], *([delete(name)] for name in reads), *groups[1:]]
 
 
 def acceptance(id_: str, rows: Mapping[str, StepRow], now_ms: int) -> commands.Command:

@@ -51,6 +51,8 @@ The names of the run's other warnings start with it.
 """
 LOCK_WARNING: Final = "~warning lock"
 """Only in the journals of 0.5.0, whose bodies could take a cluster lock."""
+FULL_WARNING: Final = "~warning full"
+"""Says that the journal had no room for a call or a result of the body."""
 STEP_WARNING: Final = "~warning step "
 """Says that a step may have had an effect that no undo takes back: see `doubtful_steps.py`."""
 ATTEMPT: Final = "~attempt "
@@ -67,7 +69,7 @@ FAILED: Final = "~failed "
 LINK: Final = "~link "
 """A child run, or a job or a message that was sent once: see `child_links.py`."""
 READ: Final = "~read "
-"""What the body has read from a key of `kv` or a store that it went on to write."""
+"""An otherwise unrecorded read of a key of `kv` or a store, which the body went on to write."""
 PATCH: Final = "~patch "
 Kind = Literal["step", "receive", "sleep", "timer", "cancel"]
 _KINDS: Final[dict[str, Kind]] = {
@@ -271,7 +273,7 @@ class StepRow(NamedTuple):
     seen: dict[int, int] | None = None
     """Digests of the keys of the agent's state that the step has read, and of their values."""
     is_read: bool = False
-    """It is a body's plain ask that had no effect."""
+    """It is a body's read, or its plain ask that had no effect."""
     arguments: dict[int, int] | None = None
     """The digests of a step's arguments: see `argument_digests.py`."""
 

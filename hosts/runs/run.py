@@ -3,6 +3,7 @@
 from collections.abc import Awaitable, Callable, Generator
 from typing import Any, Unpack
 
+from quorate.core.calls.caller import Resource, recorded
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.hosts.agents.model.doubt_records import RetryDelivery, choose_delivery
 from quorate.hosts.runs.result_metadata import read_result
@@ -74,6 +75,11 @@ class Run[R](Awaitable[R]):
         """
         return self._service.describe()
 
+    @property
+    def _resource(self) -> Resource:
+        return Resource(self.id, is_own=False)
+
+    @recorded
     async def timeline(
         self,
         *,

@@ -8,6 +8,7 @@ import inspect
 from collections.abc import Awaitable
 from typing import Any, Never, Unpack, cast
 
+from quorate.core.calls.caller import Resource, recorded
 from quorate.core.calls.local_pages import LocalPages
 from quorate.core.calls.pagination import Page, Pages, check_limit, paged
 from quorate.core.calls.public_api import PublicApi
@@ -244,6 +245,11 @@ class Runs(PublicApi):
             lambda one: one.name,
         )
 
+    @property
+    def _resource(self) -> Resource:
+        return Resource("runs", is_own=False)
+
+    @recorded
     async def retention(self, *, timeout: float | None = None) -> float:
         """Return how long the cluster keeps a run after it has ended.
 
@@ -337,6 +343,7 @@ class Runs(PublicApi):
         query = Query(pattern, status, agent, since, until, order).checked(after)
         return self._service.list(query, after, limit)
 
+    @recorded
     async def count(
         self,
         *,

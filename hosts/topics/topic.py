@@ -12,7 +12,7 @@ from quorate.consistency.store.options import UpdateOptions
 from quorate.consistency.store.receipts import Receipt
 from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.calls.background_calls import call_context, wait_for_earlier_turns
-from quorate.core.calls.caller import Effect, perform
+from quorate.core.calls.caller import Effect, Resource, perform, recorded
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import Retry, retry_of
 from quorate.core.errors import LimitExceeded, Unreadable, UsageError, WrongType
@@ -162,6 +162,11 @@ class Topic[T]:
             )
         )
 
+    @property
+    def _resource(self) -> Resource:
+        return named_resource(self.name)
+
+    @recorded
     async def info(self, *, timeout: float | None = None) -> dict[str, Any]:
         """Describe the topic's contents, options and subscribers.
 
@@ -199,6 +204,7 @@ class Topic[T]:
             found += [FailedMessage(*fields) for fields in page]
         return found
 
+    @recorded
     async def _dead_page(self, group: str, after: str, timeout: float | None) -> LetterPage:
         return await self._service.dead_letters(self._ref, timeout, group, after)
 

@@ -562,15 +562,15 @@ async def test_a_mended_body_reads_afresh_and_gets_no_record_of_its_clean_up(mon
         ] * 4
 
 
-async def test_a_retried_body_reads_afresh_after_its_last_step():
+async def test_a_retried_body_reads_afresh_after_its_last_effect():
     async with cluster_of() as (_, host):
         wallet = host.agents.get(Wallet, "wallet")
 
         async def body(_):
-            before = await wallet.read("funds")
             await quorate.step("check", pause, 0)
-            funds = await wallet.read("funds")
+            before = await wallet.read("funds")
             await wallet.add("audit")
+            funds = await wallet.read("funds")
             return before, 1 // funds
 
         run = await start(host, body)
@@ -632,7 +632,7 @@ async def test_a_body_that_loops_over_a_changing_listing_loses_no_call(source):
 
 
 async def test_a_retried_body_lists_afresh_and_no_listing_is_too_large(monkeypatch):
-    monkeypatch.setattr("quorate.hosts.runs.body_calls.LISTING_BYTES_MAX", 3 << 20)
+    monkeypatch.setattr("quorate.hosts.runs.body_calls.RESULT_BYTES_MAX", 3 << 20)
     async with cluster_of(2) as (cluster, host):
 
         async def body(agent):

@@ -1,4 +1,4 @@
-"""Converts the results of writes, publishes and listings to storable values and back."""
+"""Converts the results of writes, publishes and reads to storable values and back."""
 
 from contextlib import suppress
 from typing import Any, Final
@@ -9,6 +9,8 @@ from quorate.consistency.store import receipts
 from quorate.consistency.store.receipts import IssuedToken
 from quorate.core.calls.pagination import Page
 from quorate.core.coordination import kv_results
+from quorate.core.coordination.elections import Leader
+from quorate.core.coordination.holders import Holder
 from quorate.core.errors import Unavailable
 from quorate.core.machine.records import KvRecord, Registration
 
@@ -16,6 +18,7 @@ KINDS: Final[tuple[Any, ...]] = (
     *(None, list, tuple, Page, kv_results.Receipt, kv_results.Deleted, kv_results.TxnResult),
     *(kv_results.Record, receipts.Receipt, receipts.NothingDeleted, receipts.Version),
     *(IssuedToken, AppendReceipt, Event, KvRecord, Registration),
+    *(receipts.Entry, Holder, Leader),
 )
 """Their positions are stored. None stands for a plain value."""
 

@@ -1,6 +1,6 @@
 """`self.state`: the private key-value store of an agent."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import cached_property, partial
 from typing import Any, Final, TypeForm, Unpack, overload
 
@@ -20,6 +20,7 @@ from quorate.consistency.store.receipts import Entry
 from quorate.consistency.store.store import StoreComponents
 from quorate.consistency.store.store_views import Layer, persistent, shared
 from quorate.core.calls.background_calls import wait_for_earlier_turns
+from quorate.core.calls.caller import Resource, current_caller, read_value, recorded
 from quorate.core.calls.pagination import Pages, paged
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.coordination.read_modify_write import applied
@@ -78,6 +79,7 @@ class AgentState(PublicApi, TypedKeys):
     )
 
     name = "state"
+    _resource = Resource("self.state", is_own=False)
 
     def __init__(
         self,
@@ -208,7 +210,7 @@ class AgentState(PublicApi, TypedKeys):
         level = "linearizable" if strong_only else read_level({}, requested.level, key, crdt=False)
         view = await self._reads.view(full, level, buffer, None, until)
         what = self._keys.what(full)
-        data = codec.encode_value(applied(fn, decoded(view, default, what), None, what))
+        data = codec.encode_value(applied(fn, decoded(view.value, default, what), None, what))
         if strong_only:
             self._reads.report_hidden(full, buffer, view.value, data)
         return buffer.put_any_size(full, data, requested)
@@ -342,11 +344,19 @@ class AgentState(PublicApi, TypedKeys):
                 return own_copy(default)
             return typed.read(stored, type, self._keys.what(self._keys.full(key)))
         full = self._keys.full(key)
+        if current_caller.get() is None:
+            data = await self._encoded(full, key, options)
+        else:
+            data = await read_value(self, f"get {key}", partial(self._encoded, full, key, options))
+        return decoded(data, default, self._keys.what(full))
+
+    async def _encoded(self, full: str, key: str, options: Any) -> bytes | None:
         view = await self._view(full, key, options, crdt=False)
         if view.conflict:
             raise Siblings(f"{self._keys.what(full)}: {view.conflict}")
-        return decoded(view, default, self._keys.what(full))
+        return view.value
 
+    @recorded
     async def get_entry(self, key: str, **options: Unpack[ReadOptions]) -> Entry:
         """Read a key together with its version.
 
@@ -375,7 +385,7 @@ class AgentState(PublicApi, TypedKeys):
         return Entry(
             key,
             view.exists,
-            decoded(view, None, self._keys.what(full)),
+            decoded(view.value, None, self._keys.what(full)),
             version_for_cas(view),
             view.type,
             str(level),
@@ -384,6 +394,7 @@ class AgentState(PublicApi, TypedKeys):
             self._plane.host_id,
         )
 
+    @recorded
     async def read_crdt(
         self, key: str, kind: str, among: Among = None, **options: Unpack[ReadOptions]
     ) -> Any:
@@ -392,7 +403,7 @@ class AgentState(PublicApi, TypedKeys):
         view = await self._view(full, key, options, crdt=True, among=among and exactly(among))
         if view.type != kind and view.exists:
             raise WrongType(f"{self._keys.what(full)} is a {view.type}, not a {kind}")
-        return None if view.type != kind else decoded(view, None, self._keys.what(full))
+        return None if view.type != kind else decoded(view.value, None, self._keys.what(full))
 
     async def _view(
         self, full: str, key: str, options: Any, *, crdt: bool, among: Among = None
@@ -429,12 +440,14 @@ class AgentState(PublicApi, TypedKeys):
         listing = StateListing(self._progress, self._listing, self._reads)
         keys = partial(listing.keys, is_strong=self._level() == "strong")
         until = self._plane.until
-        return paged(
-            lambda at, size: keys(prefix, at, size, self._mine(), until(timeout)),
-            after,
-            limit,
-            method="state.keys",
-        )
+
+        def read(at: str, size: int) -> Awaitable[list[str]]:
+            query = f"keys {(prefix, at, size)!a}"
+            return read_value(
+                self, query, lambda: keys(prefix, at, size, self._mine(), until(timeout))
+            )
+
+        return paged(read, after, limit, method="state.keys")
 
     # --- layers, logs, caches ---------------------------------------------------------------------
 

@@ -312,11 +312,11 @@ def with_large_value(machine: Machine, view: View) -> View:
     return view._replace(value=value, siblings=siblings)
 
 
-def decoded(view: View, default: Any, what: str) -> Any:
+def decoded(data: bytes | None, default: Any, what: str) -> Any:
     """Decode the value of a view. Raises `Unreadable` or `UsageError`, which name the key."""
-    if view.value is None:
+    if data is None:
         return own_copy(default)
-    value = codec.read_value(view.value, what)
+    value = codec.read_value(data, what)
     if default is not None:
         check_untyped_read(value, default, what)
     return value

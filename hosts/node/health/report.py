@@ -69,6 +69,7 @@ def report_of(
         "eviction": _eviction(runtime),
         "lost_tells": _sendable(runtime.agents.parts.dead_letters.describe_losses()),
         "deletions": runtime.group.failures.recent_deletions(runtime.clock.monotonic()),
+        "full_journals": runtime.agents.parts.local_runs.full_journals(),
         "lasting_errors": error_log[:PERSISTENT_ERRORS_MAX],
         "lasting_errors_count": len(error_log),
     }

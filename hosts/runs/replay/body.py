@@ -39,6 +39,7 @@ from quorate.hosts.runs.result_metadata import note_of, read_result, with_note
 from quorate.hosts.runs.rows import (
     ACCEPTED,
     ENDING,
+    FULL_WARNING,
     LOCK_WARNING,
     OWN,
     WARNING,
@@ -54,7 +55,7 @@ from quorate.hosts.user_code.failures import text_of
 from quorate.hosts.user_code.value_validation import encoded
 
 if TYPE_CHECKING:
-    from quorate.core.group.transport import GroupTransport
+    from quorate.core.group.group import Group
     from quorate.hosts.agents.model.classes import AgentClass, Method
     from quorate.hosts.runs.output import EventChannel
 
@@ -153,9 +154,13 @@ class Body:
         self.sequencer.scheduler.on_handling = self._notice
         self._refusals = 0
         self.calls = BodyScope(self, run, rows)
+        self.on_full: Callable[[], object] = tuple[str, ...]
+        """Called when the journal first has no room for a call of this execution."""
+        self._is_full = False
+        self.calls.matcher.on_full = self._warn_of_full_journal
         self._plain_calls: AbstractContextManager[object] = nullcontext()
 
-    def record_plain_calls(self, group: GroupTransport | None) -> None:
+    def record_plain_calls(self, group: Group | None) -> None:
         """Call this before `start`. A dry run has no group."""
         run = self._run
         self._plain_calls = BodyCalls(
@@ -265,6 +270,17 @@ class Body:
     def undo_waits(self, error: BaseException) -> bool:
         """Return whether this exception of the body leaves the run's undo to a person."""
         return bool(mark_of(error)) or suggests_bug(error, self._fails_on or ())
+
+    def _warn_of_full_journal(self) -> None:
+        if self._is_full:
+            return
+        self._is_full = True
+        self.on_full()
+        if FULL_WARNING not in self.calls.rows:
+            self.sequencer.marks[FULL_WARNING] = codec.encode_value(
+                "its journal has no room for a call or its result, so each replay reads afresh "
+                "there. Move loops and large reads into a step, or call quorate.continue_as_new()"
+            )
 
     def _refuse_claim(self, what: str) -> NoReturn:
         why = (

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import quorate
+from quorate.core.calls.caller import unrecorded
 from quorate.hosts.runs import executor, seen_values
 from quorate.hosts.runs.steps import StepCall
 from tests.async_tests import run_test
@@ -117,12 +118,16 @@ async def test_a_step_does_not_overwrite_what_its_run_has_not_seen(other, write,
 
 
 @pytest.mark.parametrize(
-    ("reader", "is_guarded"), [("body", True), ("check", False), ("value, then check", True)]
+    ("reader", "is_guarded"),
+    [("body", True), ("unrecorded", True), ("check", False), ("value, then check", True)],
 )
 async def test_only_a_read_that_the_run_holds_is_guarded(reader, is_guarded):
     async def body(agent):
         if reader == "body":
             await agent.balance()
+        elif reader == "unrecorded":  # as in a full journal
+            with unrecorded():
+                await agent.balance()
         elif reader != "check":
             await quorate.step("read", agent.balance)
         await quorate.step("open", agent.check)
@@ -171,7 +176,7 @@ async def test_a_run_may_write_what_its_body_has_read_again_and_again():
         (
             (seen_values.BodyReads, "__call__", lambda *_: None),
             test_only_a_read_that_the_run_holds_is_guarded,
-            {"reader": "body", "is_guarded": True},
+            {"reader": "unrecorded", "is_guarded": True},
         ),
     ],
 )

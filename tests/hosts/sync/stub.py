@@ -140,7 +140,7 @@ class Stub(ast.NodeTransformer):
             plain = (type(None), ast.Constant)
             defaults[:] = [one if isinstance(one, plain) else parsed("...") for one in defaults]
         marks = [ast.unparse(one) for one in node.decorator_list]
-        hidden = "abstractmethod", "resends_refusals", "unfenced", "write"
+        hidden = "abstractmethod", "recorded", "resends_refusals", "unfenced", "write"
         marks = "".join(f"@{one}\n" for one in marks if one.partition("(")[0] not in hidden)
         gives = ast.unparse(self.visit(returns))
         if gives == "V" and self.inherited_value:
