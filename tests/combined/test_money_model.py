@@ -14,7 +14,7 @@ import quorate
 from quorate.hosts.agents.messaging import guaranteed_tells
 from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt
 from quorate.hosts.queues import outbox
-from quorate.hosts.runs import seen_values
+from quorate.hosts.runs import seen_values, waiting_undo
 from quorate.hosts.runs.replay import body
 from quorate.hosts.runs.steps import StepCall
 from quorate.hosts.testing.cluster_programs import HostPrograms
@@ -201,6 +201,9 @@ async def inject(cluster, bank, fault):
 async def finish(host):
     """Wait for all work, and retry what has run out of attempts, as an operator would."""
     queue, topic = host.queue("payments"), host.topic("payments")
+    for run in await host.runs.list(status="failed"):
+        if run.describe()["undo_waits"]:  # the deploy has fixed its mistake
+            await run.retry()
     quiet_rounds = 0
     while quiet_rounds < 3:
         await pass_time(5)
@@ -262,7 +265,7 @@ FORMER_DEFAULTS = {
     "jobs leave at once": (outbox, "strong_turn", lambda: None),
     "a replay repeats calls": (body.Body, "record_plain_calls", lambda *_: None),
     "a retry repeats calls": (IdempotentAttempt, "is_current", lambda _: False),
-    "a mistake undoes": (body, "MISTAKES", ()),
+    "a mistake undoes": (waiting_undo, "MISTAKES", ()),
     "a cancel stops a step": (StepCall, "finishes_for_undo", False),
     "runs overwrite": (seen_values, "SEEN_KEYS_MAX", 0),
     "eventual publishes": (Topic, "publish", publish_eventually),
