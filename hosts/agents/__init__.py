@@ -1,4 +1,4 @@
-"""Named agents (actors): placement, messaging, state, durable runs and topics.
+"""Named agents (actors): placement, messaging, state, reminders and supervision.
 
 An outgoing call passes through `proxy.py`, `calls.py`, `routing.py` and `envelope_batcher.py` in
 `messaging/`. The agent's host handles it in `messaging/inbox.py`, `activation/turn_runner.py` and

@@ -56,7 +56,6 @@ from quorate.hosts.client.frames import PATIENT_OPTION
 from quorate.hosts.client.pending_call import PendingCall
 from quorate.hosts.client.start_options import StartOptions
 from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.runs import proxy_interceptor
 
 Call = tuple[str, str, Args, Named, "Named | None"]
 """(agent, method, args, kwargs, options)"""
@@ -124,10 +123,8 @@ class RemoteCalls:
         link = self._link = transport.link
         self.cluster = transport
         self._now = transport.clock.monotonic
-        self.runs, self.interceptor = runs, proxy_interceptor
-        self._retries = AskRetries(
-            link.loop, link.rng, link.timeout_s, self.ask, proxy_interceptor, transport.release
-        )
+        self.runs = runs
+        self._retries = AskRetries(link.loop, link.rng, link.timeout_s, self.ask, transport.release)
         self.named = self._retries.named
         self.own_loop = link.own_loop
         self.release = transport.release

@@ -24,22 +24,40 @@ from quorate.core.machine.large_values import size_of
 from quorate.core.system.tasks import shield
 from quorate.core.values import codec
 from quorate.core.version import CALL_RULES_VERSION
+from quorate.hosts.agents.messaging.ask_retry import AskHandle
+from quorate.hosts.agents.messaging.invocation import To, checked_body
+from quorate.hosts.agents.messaging.options import RESEND_REFUSALS
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Named
 from quorate.hosts.agents.model.argument_checksum import checksum
 from quorate.hosts.agents.model.argument_digests import Content
+from quorate.hosts.agents.model.durable import PROBE
+from quorate.hosts.agents.model.message import IMPLICIT, OWNER
 from quorate.hosts.agents.model.repeated_attempts import (
-    IdempotentAttempt,
     Recipient,
     UnderId,
     arguments_digest,
+    idempotent_attempt,
     release_soon,
     tracked,
 )
+from quorate.hosts.agents.model.signatures import PASS_THROUGH
+from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.model.write_results import pack, unpack
+from quorate.hosts.agents.state.deduplication import RELEASED
 from quorate.hosts.runs.call_matcher import VALUE_READ
 from quorate.hosts.runs.call_scopes import BodyScope, StepScope, content_of, current_scope
 from quorate.hosts.runs.child_links import Link
+from quorate.hosts.runs.recorded_ask import RecordedAsk
+from quorate.hosts.runs.recording_rules import (
+    exactly_once_options,
+    is_exactly_once,
+    is_recorded_ask,
+    needs_position_id,
+    recording_scope,
+)
 from quorate.hosts.runs.replay.tasks import digest
 from quorate.hosts.runs.rows import READ, WRITES_AT_ONCE, StepRow
+from quorate.hosts.runs.run_attempt import RunAttempt
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -51,7 +69,7 @@ READS_BYTES_MAX: Final = 8 << 20
 READ_ROW_BYTES: Final = 200
 
 
-class BodyCalls(IdempotentAttempt):
+class BodyCalls(RunAttempt):
     """One execution of a body."""
 
     def __init__(
@@ -87,6 +105,53 @@ class BodyCalls(IdempotentAttempt):
     def name(self, recipient: str, content: str) -> tuple[str, Link | None]:
         """See `CallMatcher.name`."""
         return self.scope.matcher.name(_label(recipient), content_of(recipient, [content]))
+
+    def awaits_in_step(self, options: Named | None) -> bool:
+        return is_recorded_ask(options)
+
+    def name_ask(
+        self, to: To, args: Args, kwargs: Named
+    ) -> tuple[Named | None, RecordedAsk | None]:
+        given = to.options or {}
+        if PROBE in given and "request_id" in given:
+            return to.options, None
+        body, known = checked_body(to, args, kwargs)
+        arguments = given.get("request_id") or arguments_digest(args, kwargs, to.method)
+        name, link = self.name(f"ask {to.method} of {to.agent}", arguments)
+        options: Named = {**RESEND_REFUSALS, **given, OWNER: self.owner}
+        if "request_id" not in given:
+            options["request_id"] = self.scope.request_id(name)
+            options[IMPLICIT] = RELEASED if link else 1
+        if link is None:
+            return options, None
+        options[KNOWN] = known._replace(signature=PASS_THROUGH)
+        return None, RecordedAsk(self.scope, link, to._replace(options=options), body, known)
+
+    def record_ask(self, to: To, args: Args, kwargs: Named, *, durable: bool) -> AskHandle | None:
+        if (durable or is_exactly_once(to.options)) and needs_position_id(to.options):
+            return self._ask_once(to, args, kwargs)
+        if idempotent_attempt(to.options) is not self:
+            return None
+        options, recorded = self.name_ask(to, args, kwargs)
+        if recorded is None and options is not to.options:
+            return to.calls.ask(to.agent, to.method, args, kwargs, options)
+        return recorded and recorded.start()
+
+    def _ask_once(self, to: To, args: Args, kwargs: Named) -> AskHandle | None:
+        if recording_scope(to, "ask", even_if_foreign=True) is not self.scope:
+            return None
+        body, known = checked_body(to, args, kwargs)
+        content = content_of(f"{to.method!r} of agent {to.agent!r}", [], body, given=(args, kwargs))
+        name = self.scope.name("ask", content)
+        options = exactly_once_options(to, known, request_id=self.scope.request_id(name))
+        link = Link(name, content, 0)
+        return RecordedAsk(self.scope, link, to._replace(options=options), body, known).start()
+
+    def record_tell(self, to: To, args: Args, kwargs: Named, *, durable: bool) -> bool:
+        is_once = (durable or is_exactly_once(to.options)) and current_turn.get() is None
+        if is_once:
+            self._tell_once(to, args, kwargs)
+        return is_once
 
     def tell(self, recipient: Recipient, content: str, store: UnderId) -> None:
         name, link = self.name(recipient.label, content)

@@ -31,7 +31,6 @@ from quorate.hosts.agents.model.durable import answer_methods, request_id
 from quorate.hosts.agents.model.envelope import UNDO_WAITS, error_parts, shortened_trace, writable
 from quorate.hosts.agents.model.log_context import working
 from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt
-from quorate.hosts.agents.model.retried_attempt import RetriedAttempt
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.state.reads import current_reads, out_of_reach
 from quorate.hosts.runs.call_scopes import StepScope, current_step
@@ -49,6 +48,7 @@ from quorate.hosts.runs.rows import (
     StepRow,
     step_key,
 )
+from quorate.hosts.runs.run_attempt import StepAttempt
 from quorate.hosts.runs.seen_values import StepReads
 from quorate.hosts.runs.step_gate import StepGate, step_owner
 from quorate.hosts.runs.steps import StepCall, current_run, current_voice
@@ -388,7 +388,7 @@ class StepRunner:
         reads = StepReads(self._activation, {})
         work_id = WorkId(("run", self._journal.id), self._journal.owner, id_)
         doubts = b"" if job.call.is_internal else work_id.doubts_in(self._group.machine)
-        attempt = RetriedAttempt(work_id, self._group, doubts)
+        attempt = StepAttempt(work_id, self._group, doubts)
         attempt.is_over = job.call.is_internal
         tokens = (
             *(current_run.set(None), current_voice.set(voice.emit), request_id.set(id_)),

@@ -14,6 +14,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from quorate.core.calls.background_calls import BackgroundWork, call_context, resend, until_answered
+from quorate.core.calls.caller import current_caller
 from quorate.core.calls.retry import OutcomeTracker, Retry
 from quorate.core.errors import Cancelled, OutcomeUnknown, Overloaded, Unavailable
 from quorate.core.overload_errors import RAISED_IN
@@ -24,7 +25,7 @@ from quorate.hosts.agents.activation.failed_turns import GUARANTEED, was_attempt
 from quorate.hosts.agents.messaging.cancellation import renewed
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Named, is_stoppable
-from quorate.hosts.agents.messaging.run_protocols import Interceptor
+from quorate.hosts.agents.messaging.run_protocols import RunCaller
 from quorate.hosts.agents.model.envelope import decode_call, encode_call
 from quorate.hosts.agents.model.message import IMPLICIT, OWNER, PATIENT, RETRY_ID, WAIT_S
 from quorate.hosts.agents.model.repeated_attempts import (
@@ -234,7 +235,6 @@ class AskRetries:
     _rng: Random
     _timeout_s: float
     _ask: Ask
-    _interceptor: Interceptor
     _release: Callable[[list[str]], None]
     _calls: set[AskRetry] = field(default_factory=set)
 
@@ -242,7 +242,9 @@ class AskRetries:
         """Send an ask for which `is_repeated` is true. Raises `UsageError`, `Stopped`."""
         is_guaranteed = options.get("delivery", "at_most_once") != "at_most_once"
         retry: Retry | None = options.get("retry") or (ALWAYS if is_guaranteed else None)
-        sent = self._interceptor.ask_options(target, method, args, kwargs, options)
+        run = current_caller.get()
+        run = run if isinstance(run, RunCaller) else None
+        sent = run.ask_options(target, method, args, kwargs, options) if run else options
         if caller := idempotent_attempt(options):
             sent = caller.begin_ask(ask_of(target, method, sent), args, kwargs, sent)
         elif "delivery" in options:
@@ -293,7 +295,7 @@ class AskRetries:
             answer = partial(
                 until_answered,
                 answer,
-                on_delay=self._interceptor.note_delay,
+                on_delay=run.note_delay if run else lambda _: None,
                 failed_in_method=lambda: call.has_failed_in_method,
             )
         call.task = start_task(

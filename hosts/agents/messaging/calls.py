@@ -54,7 +54,7 @@ from quorate.hosts.agents.state.deduplication import ReleaseAt, on_release, rele
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.messaging.parts import AgentParts
-    from quorate.hosts.agents.messaging.run_protocols import Interceptor, StartedRuns
+    from quorate.hosts.agents.messaging.run_protocols import StartedRuns
     from quorate.hosts.agents.model.context import AgentContext
 
 SENDER_HAS_MOVED: Final = "sender_has_moved"
@@ -76,7 +76,6 @@ class Calls:
         parts: AgentParts,
         *,
         stand_in: Callable[[AgentRecord], str | None],
-        interceptor: Interceptor,
     ) -> None:
         """`stand_in(record)` returns the host that answers for an agent without a majority."""
         group = self._group = self.cluster = context.group
@@ -111,13 +110,10 @@ class Calls:
         self._pending = self.router.pending
         self.canceller = CallCanceller(context, parts, self._pending)
         self.guaranteed = GuaranteedSender(context, parts, self.ask, self.router)
-        self.interceptor = interceptor
         self.runs: StartedRuns
         self._methods = LocalMethods(parts)
         self.release = group.once.tracker.release
-        self._retries = AskRetries(
-            context.loop, group.rng, self._timeout_s, self.ask, interceptor, self.release
-        )
+        self._retries = AskRetries(context.loop, group.rng, self._timeout_s, self.ask, self.release)
 
         # Proxies and outgoing messages reach these components through this object.
         self.method_of = self._methods.find

@@ -10,8 +10,10 @@ from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.system.fence import current_fence, fenced_by, unfenced
 from quorate.hosts.agents.messaging.ask_retry import is_repeated, through_failovers, with_timeout
-from quorate.hosts.agents.messaging.proxy_types import Args, Named
+from quorate.hosts.agents.messaging.proxy_types import Args, Named, ProxyTypeInfo, split_type_info
+from quorate.hosts.agents.messaging.run_protocols import RunCaller
 from quorate.hosts.agents.messaging.streams import Stream
+from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.agents.model.generators import STREAM
 from quorate.hosts.agents.model.repeated_attempts import (
     IdempotentAttempt,
@@ -38,6 +40,12 @@ class To(NamedTuple):
     agent: str
     method: str
     options: Named | None
+
+
+def checked_body(to: To, args: Args, kwargs: Named) -> tuple[bytes, ProxyTypeInfo]:
+    """Check and encode the arguments, and return them with the proxy's class information."""
+    _, known = split_type_info(to.options, args, kwargs)
+    return encode_call(args, kwargs, to.method), known
 
 
 class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
@@ -108,10 +116,11 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         return self._resend(args, options)
 
     async def _ask_in_attempt(self, work: IdempotentAttempt, args: Args) -> Any:
-        calls, name, method, _ = to = self._to
-        options, recorded = calls.interceptor.body_ask(work, to, args, self._kwargs)
-        if recorded is not None:
-            return await recorded.result()
+        _, name, method, options = to = self._to
+        if isinstance(work, RunCaller):
+            options, recorded = work.name_ask(to, args, self._kwargs)
+            if recorded is not None:
+                return await recorded.result()
         if options and is_repeated(options):
             return await self._ask_once(args, options)
         recipient = ask_of(name, method, options)

@@ -11,9 +11,11 @@ from quorate.core.calls.caller import current_caller
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.system.fence import refuse_if_lost
 from quorate.core.values.typed.results import ANSWER
+from quorate.hosts.agents.messaging.attempt_tells import tell_once
 from quorate.hosts.agents.messaging.invocation import Invocation, To, deadline_in, with_time_left
 from quorate.hosts.agents.messaging.options import RESEND_REFUSALS, with_options
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
+from quorate.hosts.agents.messaging.run_protocols import RunCaller
 from quorate.hosts.agents.model.durable import PROXY_METHOD, manner_of
 from quorate.hosts.agents.model.message import DEGRADED
 lazy from quorate.core.calls.retry import Retry
@@ -123,9 +125,9 @@ class Tells(_Names):
 
         def send(*args: Any, **kwargs: Any) -> None:
             refuse_if_lost(calls.cluster)
-            if current_caller.get() or calls.interceptor.is_in_run():
+            if caller := current_caller.get():
                 to = To(calls, name, method, options)
-                if calls.interceptor.tell_once(to, args, kwargs, durable=_is_durable(to, cls)):
+                if tell_once(caller, to, args, kwargs, durable=_is_durable(to, cls)):
                     return
             calls.tell(name, method, args, kwargs, options)
 
@@ -140,16 +142,15 @@ class Asks(_Names):
         name = self._name
         options = self._asked(method)
         cls = self._cls
-        interceptor = calls.interceptor
 
         def send(*args: Any, **kwargs: Any) -> Pending:
-            if interceptor.is_in_run():
+            if isinstance(caller := current_caller.get(), RunCaller):
                 to = To(calls, name, method, options)
-                handle = interceptor.ask_once(to, args, kwargs, durable=_is_durable(to, cls))
+                handle = caller.record_ask(to, args, kwargs, durable=_is_durable(to, cls))
                 if handle:
                     return Pending(handle)
             # Nobody may await this call, so `AskRetries` must resend it.
-            is_background = call_context.get() or current_caller.get()
+            is_background = caller or call_context.get()
             sent = {**RESEND_REFUSALS, **(options or {})} if is_background else options
             return Pending(calls.ask(name, method, args, kwargs, sent))
 
@@ -169,18 +170,18 @@ class AgentProxy(_Names):
         to = To(self._calls, self._name, method, self._asked(method))
         cls = self._cls
         is_detached = self._detached
-        interceptor = self._calls.interceptor
 
         def either(*args: Any, **kwargs: Any) -> Invocation:
-            if interceptor.is_in_run() and (known is None or known.durable is not None):
-                return interceptor.ChildCall(to, args, kwargs, known, detached=is_detached)
+            caller = current_caller.get()
+            if isinstance(caller, RunCaller) and (known is None or known.durable is not None):
+                return caller.invoke(to, args, kwargs, known, detached=is_detached)
             return Invocation(to, args, kwargs)
 
         async def call(*args: Any, **kwargs: Any) -> Any:  # faster than an `Invocation`
             calls, name, method, options = to
-            if options and "delivery" in options and interceptor.is_recorded_ask(options):
-                return await interceptor.ChildCall(to, args, kwargs, known, detached=False)
-            if call_context.get() or current_caller.get():
+            if (caller := current_caller.get()) or call_context.get():
+                if isinstance(caller, RunCaller) and caller.awaits_in_step(options):
+                    return await caller.invoke(to, args, kwargs, known, detached=False)
                 return await Invocation(to, args, kwargs)
             deadline = deadline_in(options) if options else None
             message = calls.ask(name, method, args, kwargs, options)

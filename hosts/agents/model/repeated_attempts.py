@@ -71,6 +71,11 @@ def ask_of(agent: str, method: str, options: Mapping[str, Any] | None) -> Recipi
     return Recipient(f"ask {method} {agent}", f"agent {agent!r}", method, is_plain(options))
 
 
+def tell_to(agent: str, method: str, options: Mapping[str, Any] | None) -> Recipient:
+    """Return the recipient of a tell with these options."""
+    return Recipient(f"tell {method} to {agent}", f"agent {agent!r}", method, is_plain(options))
+
+
 def stem_of(id_: str) -> str:
     """Return the part of a call's ID that all equal calls share."""
     return id_.rpartition("-")[0]

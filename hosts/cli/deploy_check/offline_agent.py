@@ -26,7 +26,6 @@ from quorate.hosts.api.agent import Agent
 from quorate.hosts.api.agent_service import AgentService
 from quorate.hosts.api.agents import Agents
 from quorate.hosts.cli.deploy_check.backup_runs import Snapshot
-from quorate.hosts.runs import proxy_interceptor
 
 Refuse = Callable[[str], NoReturn]
 
@@ -154,7 +153,6 @@ class OfflineActivation:
         present: dict[str, Any] = {
             "method_of": method_of,
             "tell": _ignore,
-            "interceptor": proxy_interceptor,
         }
         present["own_loop"] = SimpleNamespace(call=operator.call)
         calls = _Absent(self._refuse, "calls an agent", common_name=_given_name, **present)

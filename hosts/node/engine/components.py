@@ -54,7 +54,6 @@ from quorate.hosts.api.supervisor import Keeper
 from quorate.hosts.node.engine.call_owners import is_unfinished
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.outbox import JobOutbox
-from quorate.hosts.runs import proxy_interceptor
 from quorate.hosts.runs.concurrency_slots import Admissions
 from quorate.hosts.runs.index import RunIndex
 from quorate.hosts.runs.local_runs import LocalRuns
@@ -176,12 +175,7 @@ class AgentComponents:
     def _add_messaging(self, context: AgentContext) -> None:
         """Build the components that send, receive and cancel calls."""
         self.envelopes = EnvelopeBatcher(context)
-        self.calls = Calls(
-            context,
-            self,
-            stand_in=lambda record: self.minority.stand_in(record),
-            interceptor=proxy_interceptor,
-        )
+        self.calls = Calls(context, self, stand_in=lambda record: self.minority.stand_in(record))
         self.inbox: Inbox = Inbox(
             context,
             self,

@@ -233,7 +233,7 @@ async def test_run_check_lists_another_method_and_other_arguments(seconds):
     ("target", "bug", "scenario"),
     [
         ("compensation._children_to_undo", lambda *_: {}, failed_undo_shows),
-        ("proxy_interceptor.OutcomeTracker", lambda **_: nullcontext(), error_has_unknown_outcome),
+        ("child_call.OutcomeTracker", lambda **_: nullcontext(), error_has_unknown_outcome),
         ("call_scopes.BodyScope._check_position", lambda *_, is_child: None, other_method_suspends),
     ],
 )

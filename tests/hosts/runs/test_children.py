@@ -510,7 +510,7 @@ async def nothing(*_):
         ("runs.children.Children.cancel_all", nothing, lambda: cancels_first(started)),
         ("runs.children._attempt_of", lambda _: 0, lambda: retries(awaited)),
         ("runs.retention.open_key", lambda *_: "", lambda: unloads(awaited)),
-        ("runs.proxy_interceptor._tell_once", lambda *_: False, sends_once),
+        ("runs.run_attempt.recording_scope", lambda *_, **__: None, sends_once),
     ],
 )
 def test_an_injected_bug_is_found(monkeypatch, target, bug, scenario):
