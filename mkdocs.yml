@@ -128,6 +128,7 @@ nav:
           - Queues: reference/queues.md
           - Topics: reference/topics.md
           - Retries: reference/retries.md
+          - What a call does: reference/calls.md
       - Operations:
           - Deployment: reference/deployment.md
           - Security: reference/security.md
