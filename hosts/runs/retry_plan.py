@@ -109,8 +109,7 @@ def retry_refusal(id_: str, run: RunRow, rows: Mapping[str, StepRow]) -> str:
     ordered = sorted(filter(kind_of, rows), key=lambda name: rows[name].number)
     failed = [name for name in ordered if rows[name].number in causes or name == CANCEL]
     starts = [*(name for name in failed if kind_of(name) == "step"), *clean_up, *failed]
-    if (start := next((name for name in starts if name in rows), None)) is None:
-        return ""  # only tells follow an exception of its own, so no name could continue the run
+    start = next((name for name in starts if name in rows), clean_up[0])
     return (
         f"run {id_!r} has done {labels(clean_up)} while it handled its failure, which may have "
         "taken earlier steps back. Name the first step to repeat, and the finished steps from "
@@ -141,14 +140,14 @@ def retry_writes(
     Raises:
         UsageError: The run has no such step.
     """
-    if step and step not in rows:
+    point = _failure_point(run, rows)
+    clean_up = _clean_up(rows, point)
+    if step and step not in rows and step not in clean_up:  # a tell has no row
         steps = ", ".join(name for name in rows if kind_of(name) == "step")
         raise UsageError(f"run {id_!r} has no step {step!r}: it has {steps[:300] or 'none'}")
     last = max((row.number for row in rows.values()), default=0)
-    first = rows[step].number if step else last + 1
+    first = rows[step].number if step in rows else last + 1
     causes = _causes(run, rows)
-    point = _failure_point(run, rows)
-    clean_up = _clean_up(rows, point)
     # The clean-up may have taken back what the steps before the failure did under their old IDs.
     renews = bool(clean_up) and step != CANCEL and first not in causes and first <= (point or 0)
     timeouts = [row for n, row in rows.items() if row.number in causes and kind_of(n) == "timer"]

@@ -145,6 +145,23 @@ async def test_calls_of_the_body_count_and_are_made_again(release, options):
         assert await one.agent.reserved() == 1
 
 
+async def test_a_tell_after_an_exception_of_the_body_counts_and_can_be_named():
+    async def body(agent):
+        await step("reserve")
+        try:
+            await check()
+        except ValueError:
+            agent.me.tell.release(1)
+            raise
+
+    async with stage(1) as one:
+        await one.start(body)
+        refusal = await refusal_of(one.run)
+        await one.run.retry(refusal.rpartition("retry('")[2].removesuffix("')"))
+        await one.run
+        assert "tell release" in refusal and EFFECTS == ["reserve"]
+
+
 async def earlier_failure(fails):
     try:
         await quorate.step("card", fail, "card")
