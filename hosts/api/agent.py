@@ -60,7 +60,7 @@ def _services(activation: Activation) -> AgentServices:
 
 async def _stop(activation: Activation, reason: str) -> None:
     await wait_for_earlier_turns()
-    activation.stop_reason = reason
+    activation.request_stop(reason)
 
 
 class Agent(AgentHooks):
@@ -242,7 +242,8 @@ class Agent(AgentHooks):
         """Run a function later, as a separate turn. The timer exists only in this host's memory.
 
         A timer prevents passivation. It is lost in a failover or a move, so set it in
-        `on_activate`.
+        `on_activate`. A turn that fails neither sets nor cancels a timer, unless it is the turn of
+        a timer.
 
         Args:
             work: A function without arguments.
@@ -327,7 +328,7 @@ class Agent(AgentHooks):
         return _services(self._activation).ownership.monitor(self._activation, name, on=False)
 
     def stop(self, reason: str = "stopped itself") -> Coroutine[Any, Any, None]:
-        """Stop this agent once the current turn has ended.
+        """Stop this agent once the current turn has committed. If the turn fails, the agent stays.
 
         Args:
             reason: Passed to `on_stop` and to the agent's monitors.

@@ -34,6 +34,7 @@ from quorate.core.machine.commands import Policy
 from quorate.hosts.agents.directory.directory import PLACEMENT_WAIT_S, Location
 from quorate.hosts.agents.directory.history import AgentHistory
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, oldest_first
+from quorate.hosts.agents.messaging.guaranteed_tells import check_none_deferred
 from quorate.hosts.agents.messaging.proxy_types import KnownClass, Starts
 from quorate.hosts.agents.model import failed_starts
 from quorate.hosts.agents.model.classes import BUILT_IN, Method
@@ -41,6 +42,7 @@ from quorate.hosts.agents.model.failed_agents import end_pause, last_pause
 from quorate.hosts.agents.model.hooks import AgentHooks
 from quorate.hosts.agents.model.names import check_name
 from quorate.hosts.agents.model.start_spec import Spec, encode_meta, meta_of
+from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.placement import requirements
 from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.api import listing
@@ -296,11 +298,11 @@ class AgentService:
         self, name: str, reason: str, life: int = 0, /, **change: Unpack[WriteKeywords]
     ) -> bool:
         """Raises `NotFound` if `life` is given and the agent has another."""
+        check_none_deferred(current_turn.get(), name, "stop()")
         request = self._begin_write(change)
 
         async def attempt(left_s: float) -> bool:
             until = self._now() + left_s
-            await self.calls.guaranteed.release_before_stop(name, until)
             record = self._directory.lookup(check_name(name))
             if record is None:  # it may have been started elsewhere a moment ago
                 await self.remote.catch_up(until)

@@ -30,7 +30,7 @@ from quorate.hosts.agents.model.repeated_attempts import (
     idempotent_attempt,
     note_named_message,
 )
-from quorate.hosts.agents.model.turn import PendingCommit, Turn, current_turn
+from quorate.hosts.agents.model.turn import RETURNED, Turn, current_turn
 from quorate.hosts.agents.state.buffer import OutboxEntry, TurnBuffer
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.job import Job, QueueRef
@@ -204,11 +204,12 @@ class JobOutbox(LeaderTask):
         jobs: Sequence[tuple[str | None, bytes, bytes]],
         options: PutOptions,
         *,
-        is_releasable: bool,
+        is_default: bool,
     ) -> list[Job[Any]]:
         """Add jobs to a turn's commit. After an error, none has been added.
 
-        A job is its own ID if it has one, its value, and the value or its reference.
+        A job is its own ID if it has one, its value, and the value or its reference. `is_default`
+        is whether the caller has named no `delivery`.
         """
         holder = activation_of(turn)
         if ref.jobs is not self.jobs:
@@ -234,7 +235,7 @@ class JobOutbox(LeaderTask):
                 outgoing.prepare = partial(_add_upload, stored)
             view["carried"] = options.carried
             commits.append(outgoing)
-            added.append(_TurnJob(ref, view, turn, outgoing, is_releasable))
+            added.append(_TurnJob(ref, view, turn, outgoing.key, is_default=is_default))
         buffer = holder.state.begin(turn)
         buffer.tell_all(rows, OUTBOX)
         buffer.outgoing += commits
@@ -271,11 +272,6 @@ class JobOutbox(LeaderTask):
             with suppress(QuorateError):  # the leader's next round sends them
                 if await self._send(queue):  # there may be more than one command takes
                     self._due[queue] = None
-
-    async def flush(self, queue: str) -> None:
-        """Move a queue's committed jobs into it, as far as it has room. Raises `Unavailable`."""
-        while await self._send(queue):
-            pass
 
     def _round(self) -> Coroutine[Any, Any, None]:
         return self._attempt("the delivery of the jobs of turns", self._send_all())
@@ -334,79 +330,57 @@ def uncommitted_jobs(queue: str) -> Mapping[str, Job[Any]]:
     return turn.jobs.get(queue, {}) if turn and turn.jobs and turn.can_write else {}
 
 
-async def release_jobs(queue: str, id_: str | None = None) -> None:
-    """Enqueue the running turn's jobs if it has any, or this one, because it now looks for them."""
-    turn = current_turn.get()
+def check_none_deferred(queue: str, what: str, id_: str | None = None) -> None:
+    """Raise `UsageError` if a call looks for a job, or any job, that its turn has yet to commit.
+
+    A job that names `exactly_once` is not looked for, because its caller has asked for the delay.
+    """
     jobs = uncommitted_jobs(queue)
-    if turn is None or not (jobs if id_ is None else id_ in jobs):
-        return
-    if commit := _TurnJob.release_all(turn, queue):
-        await commit.ended.wait()
-        await activation_of(turn).host.services.job_outbox.flush(queue)
+    for job in jobs.values() if id_ is None else [jobs.get(id_)]:
+        if isinstance(job, _TurnJob) and job.is_default:
+            raise _deferred_error(queue, job.id, what)
+
+
+def _deferred_error(queue: str, id_: str, what: str) -> UsageError:
+    return UsageError(
+        f"queue {queue!r}: {what} needs job {id_!r}, which does not exist until its turn commits. "
+        'Keep its ID and use the job after the turn, or put it with delivery="at_most_once" to '
+        "add it at once. A durable method can also wait for a job"
+    )
 
 
 class _TurnJob[T](Job[T]):
-    """A job that exists only once its turn has committed, or has released it by waiting for it."""
+    """A job that exists only once its turn has committed."""
 
     def __init__(
-        self, ref: QueueRef, view: View, turn: Turn, outgoing: OutboxEntry, is_releasable: bool
+        self, ref: QueueRef, view: View, turn: Turn, row_key: str, *, is_default: bool
     ) -> None:
         super().__init__(ref, view)
-        self._outgoing = outgoing
+        self._row_key = row_key
         self._turn = turn
-        self._is_releasable = is_releasable
-        self._release: PendingCommit | None = None
+        self.is_default = is_default
 
-    @staticmethod
-    def release_all(turn: Turn, queue: str) -> PendingCommit | None:
-        """Commit a turn's releasable jobs of a queue now. Return that commit, if there are any."""
-        assert turn.jobs is not None
-        jobs: dict[str, _TurnJob[Any]] = turn.jobs[queue]
-        released = [jobs.pop(id_) for id_ in list(jobs) if jobs[id_]._is_releasable]
-        if not released:
-            return None
-        holder = activation_of(turn)
-        commit = holder.sharing.release(turn)
-        keys = {job._outgoing.key for job in released}
-        commit.buffer.rows += holder.state.begin(turn).take_back(keys)
-        for job in released:
-            job._release = commit
-            commit.buffer.outgoing.append(job._outgoing)
-        return commit
-
-    def _is_in_turn(self) -> bool:
-        """Return whether the job can still be taken out of its turn's commit."""
+    async def _wait_for_commit(self, what: str) -> None:
         turn = self._turn
-        if not turn.can_write:
-            return False
-        if not self._is_releasable:
-            raise UsageError(
-                f"job {self.id!r} does not exist until its turn commits: keep its ID, and use "
-                "the job after the turn"
-            )
-        assert turn.jobs is not None
-        return self.id in turn.jobs[self._ref.name]
-
-    async def _wait_for_commit(self) -> None:
-        turn = self._turn
-        if self._release is None and not (turn.closed or turn.can_write):
+        if turn.can_write and turn.phase is not RETURNED:
+            raise _deferred_error(self._ref.name, self.id, what)
+        if not turn.closed:
             closed = asyncio.Event()
             turn.on_closed.append(closed.set)
             await closed.wait()
-        if (commit := self._release or turn.held_by) is not None:
-            await commit.ended.wait()
+        if turn.held_by is not None:
+            await turn.held_by.ended.wait()
 
     def __await__(self) -> Generator[Any, None, Any]:
-        if self._is_in_turn():
-            self.release_all(self._turn, self._ref.name)
-        yield from self._wait_for_commit().__await__()
+        yield from self._wait_for_commit("await").__await__()
         return (yield from super().__await__())
 
     async def cancel(self, **change: Unpack[WriteKeywords]) -> None:
         turn = self._turn
-        if self._is_in_turn() and turn.jobs:
-            del turn.jobs[self._ref.name][self.id]
-            activation_of(turn).state.begin(turn).take_back({self._outgoing.key})
+        jobs = (turn.jobs or {}).get(self._ref.name, {})
+        if self.is_default and turn.can_write and self.id in jobs:
+            del jobs[self.id]
+            activation_of(turn).state.begin(turn).take_back({self._row_key})
         else:
-            await self._wait_for_commit()
+            await self._wait_for_commit("cancel()")
             await super().cancel(**change)

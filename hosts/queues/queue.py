@@ -56,9 +56,9 @@ from quorate.hosts.queues.handler_runner import WORKERS_MAX, Limits, Stage, Work
 from quorate.hosts.queues.job import Job, QueueRef, revision_of
 from quorate.hosts.queues.outbox import (
     JobOutbox,
+    check_none_deferred,
     committing_turn,
     put_once,
-    release_jobs,
     uncommitted_jobs,
 )
 from quorate.hosts.queues.request_retries import with_retries
@@ -437,7 +437,7 @@ class Queue[V = Any]:
                     jobs[suffix] = job
         new = [suffix for suffix in values if suffix not in jobs]
         rows = [(named and named + suffix, values[suffix], stored[suffix]) for suffix in new]
-        added = outbox.add(turn, self._ref, rows, options, is_releasable=delivery is None)
+        added = outbox.add(turn, self._ref, rows, options, is_default=delivery is None)
         jobs.update(zip(new, added, strict=True))
         return [jobs[suffix] for suffix in values]
 
@@ -468,12 +468,12 @@ class Queue[V = Any]:
             it raises `Unavailable` if the cluster does not answer in time.
 
         Raises:
-            UsageError: `ttl` is invalid.
+            UsageError: `ttl` is invalid, or the running turn has yet to commit a job of this queue.
         """
         ttl_s = _take_ttl_s(ttl)
 
         async def take() -> Job[V]:
-            await release_jobs(self.name)
+            check_none_deferred(self.name, "take()")
             workers = self._jobs.workers
             with workers.consumers.taking(self.name, 0, wait=wait):
                 if not wait and not (await self.describe())["depth"]:
@@ -562,8 +562,9 @@ class Queue[V = Any]:
         Raises:
             NotFound: The job does not exist or has expired.
             Unavailable: The cluster did not answer in time.
+            UsageError: The running turn has put the job, and has yet to commit it.
         """
-        await release_jobs(self.name, id)
+        check_none_deferred(self.name, "get()", id)
         if job := uncommitted_jobs(self.name).get(id):
             return job
         ref = self._ref

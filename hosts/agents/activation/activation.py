@@ -26,6 +26,7 @@ from quorate.core.errors import (
     Timeout,
 )
 from quorate.core.system.tasks import resolve, retrieve_error, settle
+from quorate.core.telemetry.usage_warnings import warn_once
 from quorate.core.values.codec import Malformed
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
 from quorate.hosts.agents.activation.failed_turns import label_error
@@ -421,7 +422,7 @@ class Activation:
 
     def on_commit_ended(self, error: QuorateError | None) -> None:
         """Forget the shared commit. If it failed, stop the turn that may have read its writes."""
-        self.sharing.advance(error)
+        self.sharing.pending = None
         self.last_active = self.host.now()
         turn = self.turn
         if error is not None and turn is not None and turn.earlier_commit is not None:
@@ -464,9 +465,31 @@ class Activation:
         self.commits_s = (*self.commits_s[1:], self.host.now() - began)
 
     def roll_back(self, turn: Turn) -> None:
-        """Discard the writes of a turn."""
+        """Discard the changes of a turn."""
         if turn.buffer is not None:
             turn.buffer.rollback()
+        turn.take_back()
+
+    def on_rollback(self, undo: Callable[[], object]) -> None:
+        """Have `undo` called if the running code is a turn of this agent, and that turn fails."""
+        turn = current_turn.get()
+        if turn is not None and turn is self.turn and turn.can_write:
+            turn.on_rollback(undo)
+
+    def request_stop(self, reason: str) -> None:
+        """Stop after the current turn, unless this turn asks for that and then fails."""
+        earlier_reason = self.stop_reason
+
+        def undo() -> None:
+            self.stop_reason = earlier_reason
+            warn_once(
+                ("stop before an error", self.cls.kind),
+                f"agent {self.name!r}: a turn failed after self.stop(), so the agent keeps "
+                "running; to stop it, return instead of raising",
+            )
+
+        self.stop_reason = reason
+        self.on_rollback(undo)
 
     def end_message(self, message: Message, ok: bool, value: object) -> None:
         """Report the outcome of a message. A tell that has failed becomes a dead letter."""
@@ -549,6 +572,16 @@ class Activation:
         """Return the turn that runs, and those that wait for a shared commit."""
         running = [self.turn] if self.turn else []
         return [*running, *(self.sharing.pending.outcomes if self.sharing.pending else ())]
+
+    def uncommitted_teller(self, target: str) -> Turn | None:
+        """Return the last turn that has returned, and whose tells to an agent await its commit."""
+        turn = self.turn
+        if turn is not None and target in (turn.recipients or ()) and turn.awaits_commit:
+            return turn
+        pending = self.sharing.pending
+        if pending is not None and target in (pending.turn.recipients or ()):
+            return next(iter(pending.outcomes), None)  # they all end together
+        return None
 
     def turn_of(self, message: Message) -> Turn | None:
         """Return the turn that is handling a message, if any."""

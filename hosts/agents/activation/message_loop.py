@@ -196,9 +196,9 @@ async def _handle_messages(activation: Activation) -> None:
                 activation.loop_task.add_done_callback(partial(_restart, activation))
                 raise
 
+        if activation.stop_reason is not None and activation.sharing.pending is not None:
+            await activation.sharing.pending.flush()  # its failure takes the request back
         if activation.stop_reason is not None:
-            if activation.sharing.pending is not None:
-                await activation.sharing.pending.flush()
             host.on_stops_itself(activation, activation.stop_reason)
             return
         if activation.throttle_s:

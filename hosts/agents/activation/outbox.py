@@ -1,7 +1,8 @@
 """`Outbox`: the queue in which everything that an activation sends waits until it may leave.
 
-Two things hold an item back: the shared commit whose writes its turn may have read, and a lease
-that was in doubt when it was sent. Later items wait behind it, so the order of sending is kept.
+Three things hold an item back: the shared commit whose writes its turn may have read, a lease that
+was in doubt when it was sent, and the commit of a turn that has returned and has told the same
+agent. Later items wait behind it, so the order of sending is kept.
 While nothing waits, senders pass the outbox by.
 """
 
@@ -33,12 +34,15 @@ class OutboxOwner(ActivationProtocol, Protocol):
 
     @property
     def host(self) -> MailboxHost: ...
+    def uncommitted_teller(self, target: str, /) -> Turn | None: ...
 
 
 class _Item(NamedTuple):
     release: Release
     commit: PendingCommit | None
     needs_lease: bool
+    teller: Turn | None
+    """The turn whose tells it must not pass. The item leaves even if that turn fails."""
 
 
 EMPTY: Final[deque[_Item]] = deque(maxlen=0)
@@ -54,16 +58,19 @@ class Outbox:
         self._owner = owner
         self.items = EMPTY
 
-    def is_open(self, turn: Turn) -> bool:
-        """Return whether what the code of a turn sends now may leave at once."""
-        return not self.items and turn.commit_ahead is None and self._owner.holds
+    def is_open(self, turn: Turn, target: str) -> bool:
+        """Return whether what the code of a turn now sends to an agent may leave at once."""
+        owner = self._owner
+        if self.items or turn.commit_ahead is not None or not owner.holds:
+            return False
+        return owner.uncommitted_teller(target) is None
 
-    def must_wait(self, turn: Turn, loop: asyncio.AbstractEventLoop) -> bool:
-        """Return whether an item must be queued here, if a host on `loop` is to send it.
+    def must_wait(self, turn: Turn, target: str, loop: asyncio.AbstractEventLoop) -> bool:
+        """Return whether a message must be queued here, if a host on `loop` is to send it.
 
         A host on another loop is that of `quorate.sync`, whose calls `enter` before they begin.
         """
-        return loop is self._owner.host.context.loop and not self.is_open(turn)
+        return loop is self._owner.host.context.loop and not self.is_open(turn, target)
 
     def check_lease(self) -> None:
         """Raise `Fenced` if the lease is in doubt, and it is pointless to wait for it."""
@@ -74,18 +81,24 @@ class Outbox:
         if owner.is_fenced or is_full or owner.host.context.cut_off():
             raise Fenced(f"agent {owner.name!r}, epoch {owner.epoch}: {FENCED}")
 
-    def put(self, turn: Turn, release: Release) -> None:
-        """Queue an item from the code of a turn. `release` is called once, possibly at once."""
+    def put(self, turn: Turn, release: Release, target: str = "") -> None:
+        """Queue an item from the code of a turn. `release` is called once, possibly at once.
+
+        `target` is the receiver, if the item is a message.
+        """
         assert turn.activation is self._owner
         if self.items is EMPTY:
             self.items = deque[_Item]()
-        self.items.append(_Item(release, turn.commit_ahead, not self._owner.holds))
+        teller = self._owner.uncommitted_teller(target)
+        self.items.append(_Item(release, turn.commit_ahead, not self._owner.holds, teller))
         self.drain()
 
     def drain(self) -> None:
         """Release the items at the head that have nothing left to wait for."""
         while self.items:
-            release, commit, needs_lease = self.items[0]
+            release, commit, needs_lease, teller = self.items[0]
+            if teller is not None and teller.awaits_commit:
+                return
             if commit is not None and not commit.ended.is_set():
                 return
             error = None if commit is None else copy(commit.error)

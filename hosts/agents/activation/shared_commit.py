@@ -9,7 +9,6 @@ from enum import Enum
 from typing import Any, Final, Protocol, cast
 
 from quorate.core.errors import NotCommitted, QuorateError
-from quorate.core.system.clock import NO_TIMER
 from quorate.core.system.tasks import start_task
 from quorate.core.values.codec import Malformed
 from quorate.hosts.agents.activation.failed_turns import RESENT, label_error
@@ -67,8 +66,6 @@ class CommitSharing:
 
     _owner: CommitOwner
     pending: SharedCommit | None = None
-    _following: SharedCommit | None = None
-    """The commit of what the running turn has released, which waits for `pending`."""
     is_off: bool = False
     """Whether no new commit is shared, because the agent has told a bounded mailbox."""
     flood: FloodDetector | None = None
@@ -104,29 +101,6 @@ class CommitSharing:
         """Start the pending commit now, because something waits for it."""
         if self.pending is not None:
             self.pending.seal()
-
-    def release(self, turn: Turn) -> SharedCommit:
-        """Return a commit for tells or jobs of the running turn that no rollback takes back.
-
-        The turn's later messages wait for that commit, and the turn fails with it.
-        """
-        commit = self._following or SharedCommit(self._owner, turn, None, 0)
-        if self.pending is None:
-            self.pending = commit
-        else:
-            self._following = commit
-        commit.turn.until = math.inf
-        turn.earlier_commit = commit
-        self.hurry()
-        return commit
-
-    def advance(self, error: QuorateError | None) -> None:
-        """Forget the commit that has ended. The one that follows it fails with it."""
-        self.pending = self._following
-        self._following = None
-        if self.pending is not None and error is not None:
-            self.pending.abort(error)
-        self.hurry()
 
     async def join(self, turn: Turn) -> bool:
         """Add a turn's writes to a shared commit, or return False once it can commit alone.
@@ -198,13 +172,8 @@ class SharedCommit:
     do its turns and the turn that runs behind it.
     """
 
-    def __init__(
-        self, activation: CommitOwner, first: Turn, delay_s: float | None, callers: int
-    ) -> None:
-        """Collect turns for `delay_s`, or until it has `callers` of them and the mailbox is empty.
-
-        Without a delay, it waits to be sealed.
-        """
+    def __init__(self, activation: CommitOwner, first: Turn, delay_s: float, callers: int) -> None:
+        """Collect turns for `delay_s`, or until it has `callers` of them and no message waits."""
         self.phase = COLLECTING
         # The events only wake the tasks that wait for a phase.
         self.sealed = asyncio.Event()
@@ -221,7 +190,7 @@ class SharedCommit:
         self.outcomes: dict[Turn, tuple[bool, object]] = {}
         self.request_ids: set[str | None] = set()
         loop = activation.host.context.loop
-        self._timer = NO_TIMER if delay_s is None else loop.call_later(delay_s, self.seal)
+        self._timer = loop.call_later(delay_s, self.seal)
         self.task = start_task(loop, self._commit(), context=Context())
 
     @property
@@ -306,6 +275,9 @@ class SharedCommit:
             self.error = NotCommitted(f"agent {activation.name!r}: {text}")
         activation.on_commit_ended(copy(self.error))
         self.buffer.rollback()  # the running turn now reads the stored values
+        if error is not None:
+            for turn in reversed(self.outcomes):
+                turn.take_back()
         activation.outbox.drain()  # first, or a caller with a reply could overtake those messages
         for turn, (ok, value) in self.outcomes.items():
             turn.advance(ENDED)

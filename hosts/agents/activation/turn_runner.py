@@ -20,7 +20,6 @@ from quorate.core.machine.request_ids import is_repeat
 from quorate.core.system.fence import drop_holds
 from quorate.core.system.tasks import start_task
 from quorate.core.telemetry.tracing import CARRIED, in_use
-from quorate.core.telemetry.usage_warnings import warn_once
 from quorate.core.values.value_checks import is_simple
 from quorate.hosts.agents.activation.activation import COMMIT_TIMEOUT_S, OVER, Activation
 from quorate.hosts.agents.activation.caller_fence import borrowing
@@ -98,13 +97,6 @@ async def run_exclusive(
             _break_off(activation, turn, error)
             raise
         label_error(turn, value)
-        if activation.stop_reason is not None and turn.buffer and turn.buffer.has_writes:
-            warn_once(
-                ("stop before an error", activation.cls.kind, message.method),
-                f"agent {activation.name!r}, {message.method}: the turn failed after self.stop(), "
-                "so its writes are discarded and the agent still stops: call self.stop() last, "
-                "and return instead of raising",
-            )
         activation.roll_back(turn)
     finally:
         if turn.earlier_commit is not None:

@@ -39,7 +39,7 @@ from quorate.hosts.agents.messaging.ask_retry import (
 from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.cancellation import CallCanceller, end_asks
 from quorate.hosts.agents.messaging.fenced_asks import begin_ask, follow_ask
-from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
+from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender, check_none_deferred
 from quorate.hosts.agents.messaging.local_methods import LocalMethods
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, split_type_info
@@ -279,8 +279,8 @@ class Calls:
         message.sender = Sender(self._host_id, activation.name, activation.epoch)
         activation.has_sent = True
         if turn.recipients and kind == "ask":
-            self.guaranteed.release_tells(turn, target)
-        if not activation.outbox.is_open(turn):
+            check_none_deferred(turn, target, f"the ask {method!r}")
+        if not activation.outbox.is_open(turn, target):
             activation.outbox.check_lease()
             message.held_in = turn
         if kind == "ask" and not turn.closed:
@@ -347,7 +347,7 @@ class Calls:
     def _hold(self, message: OutgoingMessage, turn: Turn) -> bool:
         """Queue a message in the outbox of its sender, or return False if it can leave now."""
         sender = activation_of(turn)
-        if not sender.outbox.must_wait(turn, self._loop):
+        if not sender.outbox.must_wait(turn, message.target, self._loop):
             message.held_in = None
             return False
         if message.future is not None:
@@ -361,7 +361,7 @@ class Calls:
                 sender.sharing.hurry()
                 self._promise_room(message)
         message.was_held = True
-        sender.outbox.put(turn, partial(self._release, message))
+        sender.outbox.put(turn, partial(self._release, message), message.target)
         return True
 
     def _promise_room(self, message: OutgoingMessage) -> None:

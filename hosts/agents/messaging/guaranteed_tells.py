@@ -24,6 +24,7 @@ from quorate.core.errors import (
     Overloaded,
     QuorateError,
     Stopped,
+    UsageError,
 )
 from quorate.core.group.fingerprints import CALLER
 from quorate.core.group.namespaces import RECEIPTS
@@ -58,7 +59,6 @@ from quorate.hosts.agents.model.durable_message import (
     list_as_dead,
     precedes_stop,
     retry_fields,
-    target_of,
     waits,
 )
 from quorate.hosts.agents.model.message import (
@@ -73,12 +73,11 @@ from quorate.hosts.agents.model.message import (
 from quorate.hosts.agents.model.names import home_of
 from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.model.transactions import propose_or_raise, still_absent, transact
-from quorate.hosts.agents.model.turn import Turn, current_turn
+from quorate.hosts.agents.model.turn import PREPARING, RUNNING, Turn, current_turn
 from quorate.hosts.agents.state.buffer import OutboxEntry, TurnBuffer
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.activation.shared_commit import SharedCommit
     from quorate.hosts.agents.messaging.ask_retry import Ask, AskHandle
     from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
     from quorate.hosts.agents.messaging.parts import AgentParts
@@ -142,8 +141,6 @@ UNCHECKED_BYTES: Final = 64 << 10
 """How much a host adds to a stored queue before it first measures that queue."""
 RECOUNT_PER_ROW_S: Final = 2e-5
 """The pause between two scans of a stored queue, for each row in it."""
-BEFORE_STOP_S: Final = 1.0
-"""How long an agent gets for the tells of the turn that is about to stop it."""
 LINES_KNOWN_MAX: Final = 10_000
 PAGE_ROWS: Final = 16
 NAMES_SHOWN_MAX: Final = 3
@@ -216,13 +213,13 @@ class GuaranteedSender(TaskOwner):
             sent["request_id"] = options.get("request_id", made)
         sender = "" if turn is None else turn.activation.name
         tell = PendingTell(sender, target, method, body, sent, retry)
-        if turn is None or not _must_wait(turn, self._context.loop):
+        if turn is None or not _must_wait(turn, target, self._context.loop):
             self._put(tell)
             return
         activation = activation_of(turn)
         activation.sharing.hurry()  # the turn must not join a commit that could drop this message
         self._count_in(tell)
-        activation.outbox.put(turn, partial(self._release, tell))
+        activation.outbox.put(turn, partial(self._release, tell), target)
 
     # --- with the turn's commit -------------------------------------------------------------------
 
@@ -273,9 +270,8 @@ class GuaranteedSender(TaskOwner):
         on_stored = partial(self._on_stored, line, key, known.starts)
         self._add(holder.state.begin(turn), key, message, on_stored)
         turn.recipients = turn.recipients or {}
-        releasable = turn.recipients.setdefault(target, [])
-        if message.is_default and target != holder.name:
-            releasable.append((key, message, on_stored, self._add))
+        is_needed = message.is_default and target != holder.name
+        turn.recipients[target] = method if is_needed else turn.recipients.get(target, "")
 
     def _add(
         self, buffer: TurnBuffer, key: str, message: DurableMessage, on_stored: Callable[[], None]
@@ -288,33 +284,6 @@ class GuaranteedSender(TaskOwner):
         else:
             buffer.tell(key, message.encode())
         buffer.outgoing.append(tell)
-
-    def release_tells(self, turn: Turn, target: str) -> SharedCommit | None:
-        """Commit a turn's tells to an agent now. Return that commit, if there are any."""
-        if not (turn.recipients and turn.can_write and (tells := turn.recipients.get(target))):
-            return None
-        holder = activation_of(turn)
-        turn.recipients[target] = []
-        holder.state.begin(turn).take_back({key for key, *_ in tells})
-        commit = holder.sharing.release(turn)
-        # An earlier ask to this agent may wait for the same commit, and must not see these tells.
-        recipients = commit.turn.recipients or {}
-        commit.turn.recipients = {**recipients, target: []}
-        for key, message, on_stored, add in tells:
-            awaited = message._replace(is_awaited=target in recipients)
-            add(commit.buffer, key, awaited, lambda: None)
-            holder.outbox.put(turn, lambda error, on_stored=on_stored: error or on_stored())
-        return commit
-
-    async def release_before_stop(self, target: str, until: float) -> None:
-        """Give an agent the running turn's tells, which would otherwise start it again."""
-        turn = current_turn.get()
-        if turn and self.joins_commit(target) and (commit := self.release_tells(turn, target)):
-            keys = [tell.key for tell in commit.buffer.outgoing if target_of(tell.key) == target]
-            await commit.ended.wait()
-            until = min(self._now() + BEFORE_STOP_S, (self._now() + until) / 2)
-            while self._is_pending(keys[-1]) and self._now() < until:  # noqa: ASYNC110 - no event
-                await asyncio.sleep(BEFORE_STOP_S / 50)
 
     def _next_key(self, target: str, life: int, epoch: int, body: bytes, options: Named) -> str:
         """Return the key of a tell that is about to be stored. Raises `Overloaded`."""
@@ -572,13 +541,29 @@ def _recipient_life(receipt: bytes) -> int:
             return 0
 
 
-def _must_wait(turn: Turn, loop: asyncio.AbstractEventLoop) -> bool:
+def check_none_deferred(turn: Turn | None, target: str, what: str) -> None:
+    """Raise `UsageError` if a turn is about to wait for an agent that lacks one of its tells.
+
+    Only the commit sends that tell, and the commit waits for the turn.
+    """
+    if turn is None or turn.phase not in (PREPARING, RUNNING):
+        return
+    if method := (turn.recipients or {}).get(target):
+        raise UsageError(
+            f"agent {target!r}: {what} cannot follow this turn's tell {method!r}, which is sent "
+            f"only when the turn commits. Make that call before the tell, or await {method}() "
+            'instead of telling it. Or give the tell delivery="at_most_once" to send it at once, '
+            'or delivery="exactly_once" to let later calls pass it'
+        )
+
+
+def _must_wait(turn: Turn, target: str, loop: asyncio.AbstractEventLoop) -> bool:
     """Return whether a tell of a turn's code must be queued in the outbox. Raises `Fenced`."""
     activation = activation_of(turn)
     if activation.collects:
         raise Fenced(f"agent {activation.name!r}, epoch {activation.epoch}: {FENCED}")
     # An agent that has merely stopped has no successor whose messages it could overwrite.
-    return not activation.is_fenced and activation.outbox.must_wait(turn, loop)
+    return not activation.is_fenced and activation.outbox.must_wait(turn, target, loop)
 
 
 def _commits(turn: Turn | None) -> bool:

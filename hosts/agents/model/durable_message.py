@@ -68,7 +68,7 @@ class DurableMessage(NamedTuple):
     is_default: bool = False
     """Whether its sender named no `delivery`."""
     is_awaited: bool = False
-    """Whether it waits for the ask that follows it, so as not to overtake its sender's others."""
+    """Whether it waits for the ask that follows it. Only the previous release sets this."""
 
     def retried(self, retry: Retry) -> DurableMessage:
         """Return the message with this retry policy."""

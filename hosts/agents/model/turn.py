@@ -85,12 +85,15 @@ class Turn:
     """The shared commit that was pending when this turn closed. Its tasks' reads wait for it."""
     # Subscripted factories would slow every turn.
     marks: list[Mark] = field(default_factory=list)
-    recipients: dict[str, list[Any]] | None = None
-    """Each agent to which its commit sends a stored tell -> the tells that an ask would release."""
+    recipients: dict[str, str] | None = None
+    """Each agent to which its commit sends a stored tell -> the method of a tell that the turn's
+    asks must not pass, or "" if they may."""
     jobs: dict[str, dict[str, Any]] | None = None
     """The jobs that it has added to its commit, by queue and ID."""
     on_closed: list[Callable[[], object]] = field(default_factory=list)
     """Called when the turn is over, however it ended."""
+    undo: list[Callable[[], object]] | None = None
+    """Takes back what it has changed outside its buffer: its timers, and its request to stop."""
     phase: Phase = PREPARING
     closed_in: Phase | None = None
     """The phase in which it was closed, which tells what a failure has interrupted."""
@@ -119,6 +122,13 @@ class Turn:
         return self.phase in (COMMITTING, HELD)
 
     @property
+    def awaits_commit(self) -> bool:
+        """Whether its method has returned, and its commit has neither succeeded nor failed."""
+        if self.held_by is not None:
+            return not self.held_by.ended.is_set()
+        return self.phase in (RETURNED, COMMITTING, HELD)
+
+    @property
     def commit_ahead(self) -> PendingCommit | None:
         """The commit of earlier turns on which what it sends now depends, if there is one."""
         commit = self.earlier_commit
@@ -131,6 +141,16 @@ class Turn:
         """Enter the next phase. All changes of the phase go through this method."""
         assert phase in NEXT_PHASES[self.phase], (self.phase, phase)
         self.phase = phase
+
+    def on_rollback(self, undo: Callable[[], object]) -> None:
+        """Have `undo` called if the turn fails."""
+        self.undo = self.undo or []
+        self.undo.append(undo)
+
+    def take_back(self) -> None:
+        """Call the functions of `on_rollback`, newest first."""
+        while self.undo:
+            self.undo.pop()()
 
     def close(self, phase: Phase = ENDED) -> None:
         """Close the turn and run its `on_closed` callbacks. `phase` is `ENDED` or `HELD`."""

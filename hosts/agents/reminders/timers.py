@@ -15,7 +15,9 @@ from quorate.core.errors import Fenced, LimitExceeded, QuorateError, UsageError
 from quorate.core.structures.dicts import totals
 from quorate.core.system import clock
 from quorate.core.telemetry import tracing
+from quorate.core.telemetry.usage_warnings import is_library, warn_once
 from quorate.core.values.value_checks import zero_if_passed
+from quorate.hosts.agents.model.lifecycle import Status
 from quorate.hosts.agents.model.log_context import working
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.reminders.due_times import check_seconds
@@ -28,6 +30,7 @@ if TYPE_CHECKING:
 
 EVERY_MIN_S: Final = 0.001
 TIMERS_PER_AGENT_MAX: Final = 1024
+LABEL: Final = "timer"
 
 Work = Callable[[], Awaitable[object] | object]
 
@@ -49,7 +52,7 @@ class Timer:
 
     def cancel(self) -> None:
         """Stop the timer, so that none of its turns starts afterwards. Safe to call twice."""
-        self._timers.end(self)
+        self._timers.cancel(self)
 
     def __repr__(self) -> str:
         how = "once" if self.every_s is None else f"every {self.every_s:g} s"
@@ -98,6 +101,7 @@ class Timers:
         made = Timer(self, activation, work, self._now() + first_s, every, carried)
         own[made] = None
         self._counts["set"] += 1
+        _on_rollback(activation, partial(self._take_back, made))
         turn = current_turn.get()
         if turn is not None and turn.activation is activation and turn.commit_ahead is not None:
             activation.outbox.put(turn, partial(self._release, made))
@@ -110,6 +114,33 @@ class Timers:
         if error is not None:
             self.end(timer)
         elif not timer.over:
+            self._plan(timer)
+
+    def _take_back(self, timer: Timer) -> None:
+        self.end(timer)
+        activation = timer.activation
+        is_users = not is_library(activation.cls.cls.__module__)
+        if is_users and activation.status is Status.ACTIVE:  # otherwise all its timers end anyway
+            warn_once(
+                ("timer before an error", activation.cls.kind),
+                f"agent {activation.name!r}: a turn failed after self.timer(), so that timer was "
+                "cancelled; to keep it, return instead of raising, or set it in on_activate",
+            )
+
+    def cancel(self, timer: Timer) -> None:
+        """End a timer, which continues if the running turn of its agent fails."""
+        if not timer.over:
+            is_planned = timer.planned is not None
+            _on_rollback(timer.activation, partial(self._restore, timer, is_planned=is_planned))
+            self.end(timer)
+
+    def _restore(self, timer: Timer, *, is_planned: bool) -> None:
+        """Undo `cancel`. A timer that was not planned has a turn that is waiting or running."""
+        if self._stopped or timer.activation.is_fenced:
+            return
+        timer.over = False
+        self._of.setdefault(timer.activation, {})[timer] = None
+        if is_planned:
             self._plan(timer)
 
     def has(self, activation: Activation) -> bool:
@@ -151,7 +182,7 @@ class Timers:
                     await result
 
         try:
-            timer.activation.post(turn, label="timer", done=partial(self._on_done, timer))
+            timer.activation.post(turn, label=LABEL, done=partial(self._on_done, timer))
         except QuorateError:
             self.end(timer)  # the activation has ended or is leaving
 
@@ -200,6 +231,16 @@ class Timers:
             "timers": sum(map(len, self._of.values())),
             **totals(self._counts),
         }
+
+
+def _on_rollback(activation: Activation, undo: Callable[[], object]) -> None:
+    """Undo a change of the timers if its turn fails, unless that is the turn of a timer.
+
+    Nobody repeats such a turn, so one failure would end a timer that sets itself again.
+    """
+    turn = activation.turn
+    if turn is not None and (turn.message.kind, turn.message.method) != ("call", LABEL):
+        activation.on_rollback(undo)
 
 
 def _check(what: str, value: float | None, least_s: float) -> None:

@@ -446,13 +446,12 @@ class TurnBuffer:
         """Add an internal row to the turn's strong commit. None deletes the row."""
         self.rows.append((namespace, key, value))
 
-    def take_back(self, keys: set[str]) -> list[Row]:
-        """Remove tells or jobs from the commit, and return their rows."""
+    def take_back(self, keys: set[str]) -> None:
+        """Remove tells or jobs from the commit."""
         taken = [row for row in self.rows if row[1] in keys]
         self.rows = [row for row in self.rows if row[1] not in keys]
         self.outgoing = [one for one in self.outgoing if one.key not in keys]
         self.strong_bytes -= sum(len(key) + len(value or b"") for _, key, value in taken)
-        return taken
 
     def replace_row(self, namespace: str, key: str, value: bytes | None) -> None:
         """Like `add_row`, but replace an earlier row or note. Raises `LimitExceeded`."""

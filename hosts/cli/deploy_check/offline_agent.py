@@ -162,10 +162,8 @@ class OfflineActivation:
         self.agent = cast(Agent, cls.cls.__new__(cls.cls))
         self.agent._activation = cast(Any, self)  # pyright: ignore[reportPrivateUsage]
 
-    def _refuse_stop(self, reason: str) -> NoReturn:
+    def request_stop(self, reason: str) -> NoReturn:
         self._refuse("stops its agent")
-
-    stop_reason = property(fset=_refuse_stop)
 
     def _refuse(self, what: str) -> NoReturn:
         self.needed = self.needed or what
