@@ -6,13 +6,14 @@ conversion, retries and stream resumption happen in the client, with the same co
 
 import asyncio
 import math
+from collections import deque
 from functools import partial
-from itertools import count
-from typing import Any, cast
+from itertools import count, islice, starmap
+from typing import Any, Final, cast
 
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.calls.retry import Backoff, Retry
-from quorate.core.errors import Overloaded, QuorateError
+from quorate.core.errors import MailboxFull, OutcomeUnknown, Overloaded, QuorateError
 from quorate.core.group import fingerprints
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.system.fence import Fence
@@ -44,9 +45,10 @@ from quorate.hosts.agents.model.durable_message import RETRY, WHY_CHARS_MAX, ret
 from quorate.hosts.agents.model.envelope import decode_call, encode_call
 from quorate.hosts.agents.model.generators import STREAM
 from quorate.hosts.agents.model.message import (
-    MESSAGE_BYTES,
     PATIENT,
+    RECEIPT,
     TELL_KEPT_S,
+    UNKNOWN_OUTCOME,
     WAIT_S,
     WAITING_BYTES_MAX,
 )
@@ -59,6 +61,8 @@ from quorate.hosts.client.transport import RemoteTransport
 
 Call = tuple[str, str, Args, Named, "Named | None"]
 """(agent, method, args, kwargs, options)"""
+NO_RETRY: Final = Retry(1)
+LETTERS_AT_ONCE: Final = 64
 
 
 class RemoteAsk:
@@ -140,6 +144,8 @@ class RemoteCalls:
         """They increase, because dead letters of the same millisecond are sorted by ID."""
         self._tell_bytes = self._unlogged_losses = 0
         self._telling: set[asyncio.Future[Any]] = set()
+        self._lost: deque[tuple[PendingTell, QuorateError]] = deque()
+        """The plain tells that have yet to be stored as dead letters, oldest first."""
 
     def method_of(self, target: str, method: str) -> None:
         """Return None, because a client knows only the classes that were passed to its proxies."""
@@ -198,20 +204,22 @@ class RemoteCalls:
         body = encode_call(args, kwargs, method)
         message = target, method, body, travel
         exchange = self._link.make(name, timeout_s, changes=True, lasts=lasts)
-        if name == "agents.tell":
-            exchange.until = math.inf
-            self._tell_bytes += (size_bytes := len(body) + MESSAGE_BYTES)
-            exchange.over.add_done_callback(lambda _: self._release(size_bytes))
         exchange.fence = fence.claims if fence else b""
         exchange.what = f"agent {target!r}, {method}"
         exchange.request_id = options.get("request_id", "")
         starting = cast("StartOptions | None", known.starts)
         words = starting and starting.at_once()
         exchange.caller = travel.pop(fingerprints.CALLER, fingerprints.UNKNOWN_CALLER)
+        if name == "agents.tell":
+            exchange.until = math.inf
         if starting is None or words is not None:
             self._link.send(exchange, ((*message, words),))
         else:
             self._link.spawn(self._send_owned(exchange, message, starting))
+        if name == "agents.tell":
+            has_own_id = "request_id" in travel
+            tell = PendingTell("", target, method, body, travel, NO_RETRY, None, has_own_id)
+            self._watch(exchange, tell, is_plain=not ("delivery" in options or RECEIPT in options))
         return exchange, known.signature
 
     async def _send_owned(
@@ -242,6 +250,49 @@ class RemoteCalls:
     async def store_tell(self, *call: *Call) -> bool | None:
         """Return whether the tell is new, or None from a host of 0.5.0."""
         return await self._send("agents.tell", call, self._link.timeout_s, lasts=True)[0].answer
+
+    def _watch(self, exchange: PendingCall, tell: PendingTell, *, is_plain: bool) -> None:
+        """Count a tell until the host has accepted it. Keep a plain one until it has ended."""
+        self._tell_bytes += tell.size_bytes
+
+        def on_accepted(is_reported: object) -> object:
+            if is_plain and is_reported:
+                self._tell_bytes += tell.size_bytes
+                self._link.await_report(exchange, partial(self._on_reported, tell))
+            return is_reported
+
+        def on_answer(answer: asyncio.Future[Any]) -> None:
+            error = None if answer.cancelled() else answer.exception()
+            is_listed = isinstance(error, MailboxFull)  # by the host
+            if is_plain and isinstance(error, QuorateError) and not is_listed:
+                self._lose(tell, error)
+            else:
+                self._release(tell.size_bytes)
+
+        exchange.made = on_accepted
+        exchange.answer.add_done_callback(on_answer)
+
+    def _on_reported(self, tell: PendingTell, why_lost: str) -> None:
+        if why_lost:
+            self._lose(tell, OutcomeUnknown(why_lost))
+        else:
+            self._release(tell.size_bytes)
+
+    def _lose(self, tell: PendingTell, error: QuorateError) -> None:
+        """Make a dead letter of a plain tell that no host is known to have."""
+        if self._link.closed:
+            return
+        if error.outcome == "unknown":
+            error = OutcomeUnknown(f"{UNKNOWN_OUTCOME}: {error}")
+        if not self._lost:
+            self._follow(self._link.spawn(self._store_lost()))
+        self._lost.append((tell, error))
+
+    async def _store_lost(self) -> None:
+        while some := list(islice(self._lost, LETTERS_AT_ONCE)):
+            await asyncio.gather(*starmap(self._on_ended, some))
+            for _ in some:
+                self._lost.popleft()
 
     def _release(self, size_bytes: int) -> None:
         self._tell_bytes -= size_bytes
@@ -319,9 +370,12 @@ class RemoteCalls:
 
     async def stop(self) -> None:
         """Wait for pending tells until a call timeout brings no progress, and stop all retries."""
-        before_bytes = math.inf
-        while self._telling and self._tell_bytes < before_bytes:
+        before_bytes = before_count = math.inf
+        while self._telling and (
+            self._tell_bytes < before_bytes or len(self._telling) < before_count
+        ):
             before_bytes = self._tell_bytes
+            before_count = len(self._telling)
             await asyncio.wait(self._telling, timeout=self._link.timeout_s)
         self._retries.stop()
         await self._retries.wait_stopped()

@@ -42,7 +42,7 @@ from quorate.core.system.fence import current_fence
 from quorate.core.system.forks import keep_loop_from_children, tell_children
 from quorate.core.system.tasks import cancel_and_wait, start_task
 from quorate.core.telemetry import tracing
-from quorate.core.values import codec
+from quorate.core.values import codec, typed
 from quorate.hosts.client import frames
 from quorate.hosts.client.admission import ticket_of
 from quorate.hosts.client.dial import Connection, Dialler, identity_of
@@ -248,6 +248,12 @@ class ClusterLink:
             connection.notes.append(frame)
             self._to_send.set()
 
+    def await_report(self, call: PendingCall, on_end: Callable[[str], object]) -> None:
+        """Follow the tell of a call that is being answered: see `Connection.tells`."""
+        connection = self._sent_on[call.id]
+        connection.tells[call.id] = on_end
+        connection.tells_ended.clear()
+
     def unsent_error(self, call: PendingCall) -> QuorateError:
         """Return the error for a call that has not been sent by its deadline."""
         is_busy = self._is_full or self._sent_at > call.made_at
@@ -412,13 +418,19 @@ class ClusterLink:
             await asyncio.wait(changes, timeout=ORDER_S)
 
     async def _finish(self, old: Connection, carrying: list[asyncio.Task[Any]]) -> None:
-        if calls := [call.over for call in self._calls_on(old)]:
+        if self._calls_on(old) or old.tells:
             grace_s = old.grace_s + self._dialler.silence_s
             lasting = self._while_it_answers(old) if old.successor else asyncio.sleep(grace_s)
-            carrying = [*carrying, self.spawn(asyncio.wait(calls)), self.spawn(lasting)]
+            carrying = [*carrying, self.spawn(self._until_answered(old)), self.spawn(lasting)]
             await asyncio.wait(carrying, return_when=asyncio.FIRST_COMPLETED)
         await cancel_and_wait(carrying)
         await self._hang_up(old, f"host {old.host_id!r} left before it answered")
+
+    async def _until_answered(self, old: Connection) -> None:
+        if calls := [call.over for call in self._calls_on(old)]:
+            await asyncio.wait(calls)
+        if old.tells:
+            await old.tells_ended.wait()
 
     async def _while_it_answers(self, old: Connection) -> None:
         """Keep a connection open for its remaining calls, and return if its host falls silent."""
@@ -429,6 +441,7 @@ class ClusterLink:
             await asyncio.sleep(self._dialler.silence_s)
 
     async def _hang_up(self, connection: Connection, why: str) -> None:
+        connection.end_tells(list(connection.tells), why)
         for exchange in self._calls_on(connection):
             exchange.break_off(why)
         await connection.close()
@@ -448,6 +461,8 @@ class ClusterLink:
                     await asyncio.sleep(0)  # and those are sent
                 if (exchange := self._open.get(reply.id)) is not None:
                     exchange.on_reply(reply, connection.explain)
+                elif reply.kind == frames.TOLD:
+                    connection.end_tells(typed.read(unpack(reply.body), list[int], "ended tells"))
                 is_removed = reply.kind == frames.ERROR and isinstance(
                     unpack(reply.body), RemovedFromCluster
                 )

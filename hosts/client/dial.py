@@ -15,6 +15,7 @@ import os
 import socket
 import ssl
 from collections import deque
+from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from functools import cache
 from pathlib import Path
@@ -151,6 +152,10 @@ class Connection:
         """Whether the host's group does not continue the history that this client has seen."""
         self.notes: deque[frames.Request] = deque()
         """Frames to send about calls that are open on this connection."""
+        self.tells: dict[int, Callable[[str], object]] = {}
+        """By call, for each tell that the host has accepted and not finished: the function that
+        gets "" when the tell has ended, or else why the connection was lost."""
+        self.tells_ended = asyncio.Event()
         self.peers: list[Address] | None = None
         """The other members, once this one has named them over a direct connection."""
         self.has_peers = False
@@ -204,7 +209,7 @@ class Connection:
                 continue
             self.frames_heard += 1
             self.silent.clear()
-            if reply.kind < frames.HOSTS:
+            if reply.kind < frames.HOSTS or reply.kind == frames.TOLD:  # it follows an answer
                 replies.append(reply)
             elif reply.kind == frames.HOSTS:
                 self._on_hosts(
@@ -220,6 +225,14 @@ class Connection:
                 self.grace_s = typed.read(unpack(reply.body), float, "a grace period")
                 self.leaving.set()
         return replies
+
+    def end_tells(self, ids: list[int], why_lost: str = "") -> None:
+        """Report the end of tells to their functions in `tells`."""
+        for id_ in ids:
+            if (on_end := self.tells.pop(id_, None)) is not None:
+                on_end(why_lost)
+        if not self.tells:
+            self.tells_ended.set()
 
     def _on_hosts(self, route: list[Any], announced: list[str]) -> None:
         self.has_peers = bool(announced)

@@ -7,6 +7,7 @@ client reopens a flow control window as it reads the items.
 
 import re
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -49,6 +50,9 @@ CLIENT_HEADER: Final = "Quorate-Client"
 ABOUT = 11
 """The first frame to a client: a map with the host's `release`, the names of its `calls`, its
 `calls_max`, its `commands` version, and whether its group is `deliberate`. More keys may follow."""
+TOLD = 12
+"""A notice with the numbers of calls whose tells the client can forget. It follows for each tell
+that was answered with True, which a client of the previous release never is."""
 PROPOSE: Final = "group.propose"
 UNTAGGED_CALLS: Final = (PROPOSE, "group.read")
 """The calls whose arguments are untagged (see `values.py`). So is the answer to a proposal."""
@@ -77,7 +81,7 @@ class Request(Struct, array_like=True, gc=False):
 class Reply(Struct, array_like=True, gc=False):
     """A frame from the host, which includes the host's revision and applied index."""
 
-    kind: Annotated[int, Meta(ge=PIECE, le=ABOUT)]
+    kind: Annotated[int, Meta(ge=PIECE, le=TOLD)]
     id: Number
     revision: Number
     applied_index: Number
@@ -110,6 +114,12 @@ def write(batch: Sequence[Request] | Sequence[Reply]) -> bytes:
 def is_supported(release: str) -> bool:
     """Return whether an announced release is `PREVIOUS_RELEASE` or later."""
     return _numbers(release) >= _numbers(PREVIOUS_RELEASE)
+
+
+@lru_cache(maxsize=16)
+def keeps_tells(release: str) -> bool:
+    """Return whether a client of this release understands `TOLD`."""
+    return _numbers(release) >= [0, 6]
 
 
 def _numbers(release: str) -> list[int]:

@@ -112,7 +112,10 @@ class AnonymousAgents:
             return
         self._activations.take_away(name)
         for message in activation.drop(LifecycleEvent.LOST):
-            message.fail(Refused(f"agent {name!r} has ended"))
+            error = Refused(f"agent {name!r} has ended")
+            if message.kind == "tell":
+                self._activations.on_dead(name, message, str(error))
+            message.fail(error)
 
     def __len__(self) -> int:
         return len(self._alive)

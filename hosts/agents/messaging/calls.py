@@ -40,6 +40,7 @@ from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.cancellation import CallCanceller, end_asks
 from quorate.hosts.agents.messaging.fenced_asks import begin_ask, follow_ask
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender, check_none_deferred
+from quorate.hosts.agents.messaging.kept_tells import KeptTells, UnhandledTell
 from quorate.hosts.agents.messaging.local_methods import LocalMethods
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, split_type_info
@@ -106,7 +107,8 @@ class Calls:
         self._counts = dict.fromkeys(("at_once", "moved", "late"), 0)
 
         self.breakers = Breakers()
-        self.router = MessageRouter(context, parts, stand_in=stand_in)
+        self.kept = KeptTells(context, parts, self._tell_again)
+        self.router = MessageRouter(context, parts, stand_in=stand_in, kept=self.kept)
         self._pending = self.router.pending
         self.canceller = CallCanceller(context, parts, self._pending)
         self.guaranteed = GuaranteedSender(context, parts, self.ask, self.router)
@@ -229,10 +231,10 @@ class Calls:
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
         options: dict[str, Any] | None,
-    ) -> None:
-        """Send a one-way message.
+    ) -> OutgoingMessage | None:
+        """Send a one-way message, and return it if this host keeps it as a plain tell.
 
-        Raises `UsageError`, `Stopped`, or `MailboxFull` if that is known immediately. A later
+        Raises `UsageError`, `Stopped`, or `Overloaded` if that is known immediately. A later
         failure produces a dead letter.
         """
         if method in self._classes.checked:
@@ -242,14 +244,29 @@ class Calls:
             self.own_loop.call(
                 partial(self.guaranteed.tell, target, method, args, kwargs, options or {})
             )
-            return
+            return None
         message = self._make("tell", target, method, args, kwargs, options)
         message.deadline = self.now() + TELL_KEPT_S
+        if delivery is None:
+            self.kept.adopt(message)
         if self.own_loop.is_free():
             self._send(message)
         else:  # called from another thread, which cannot tell whether the outbox is still open
             message.held_in = current_turn.get()
             self.own_loop.call_soon(partial(self._send_deferred, message))
+        return message if message.keeper else None
+
+    def _tell_again(self, tell: UnhandledTell) -> None:
+        """Send the tell of a dead letter. Raises `Overloaded`, `Stopped`."""
+        if self._stopped is not None:
+            raise self._stopped
+        message = OutgoingMessage(self, tell.target, "tell", tell.method, tell.options or None)
+        message.body = tell.body
+        message.known = tell.known
+        message.sender = self.guaranteed.sender_of(tell.sender)
+        message.deadline = self.now() + TELL_KEPT_S
+        self.kept.adopt(message)
+        self._send(message)
 
     def _make[S: OutgoingMessage](
         self,
@@ -380,6 +397,7 @@ class Calls:
             error = copy(self._stopped)
         if error is not None:
             if message.kind == "tell":
+                message.keeper = None  # its turn was rolled back, so it must not be retried
                 self._on_dead(message.target, message, str(error))
             message.fail(error)
         elif not message.ended:
@@ -433,9 +451,13 @@ class Calls:
     def on_returned(self, peer: str, host: str, epoch: int, tell: wire.MessageEnvelope) -> None:
         """Reroute a tell that a host returned unhandled."""
         self._counts["moved"] += 1
-        message = OutgoingMessage(self, tell.target, "tell", tell.method, options=tell.options)
-        message.id = tell.id
-        message.body = tell.body
+        if tell.kind == wire.TELL:
+            message = OutgoingMessage(self, tell.target, "tell", tell.method, None)
+            message.id = tell.id
+            message.body = tell.body
+        elif (message := self.kept.take(tell.id)) is None:
+            return  # it is a dead letter already
+        message.options = tell.options
         message.sender = Sender(self._host_id, tell.sender_name, tell.sender_epoch)
         message.deadline = self.now() + tell.left_ms / 1000
         self._reroute(peer, message, host, epoch)
@@ -473,11 +495,16 @@ class Calls:
         self._next_epochs[name, epoch] = next_epoch
 
     def on_at(self, peer: str, id_: int, host: str) -> None:
-        """Record that an ask was forwarded to `host`. Different hosts report in any order."""
+        """Record that an ask or a kept tell was forwarded to `host`. Hosts report in any order."""
         self._notices[id_, peer] = host
-        if (message := self._pending.get(id_)) is not None and message.peer == peer:
+        if (message := self._awaited(id_)) is not None and message.peer == peer:
             while (id_, message.peer) in self._notices:
                 message.peer = self._notices.pop((id_, message.peer))
+            if message.keeper is not None:
+                self.kept.on_forwarded(message)
+
+    def _awaited(self, id_: int) -> OutgoingMessage | None:
+        return self._pending.get(id_) or self.kept.sent.get(id_)
 
     def on_peer_down(self, peer: str) -> None:
         """Fail the asks that were sent to a disconnected host, because their outcome is unknown."""
@@ -518,7 +545,7 @@ class Calls:
         self.router.sweep()
         self.guaranteed.sweep()
         self.breakers.sweep(self.now())
-        self._notices = {hop: to for hop, to in self._notices.items() if hop[0] in self._pending}
+        self._notices = {hop: to for hop, to in self._notices.items() if self._awaited(hop[0])}
         drop_oldest(self._next_epochs, MOVED_SENDERS_MAX)
 
     # --- shutdown ---------------------------------------------------------------------------------
@@ -530,6 +557,7 @@ class Calls:
         self._stopped = error or Stopped("the host is stopped or stopping")
         self._retries.stop()
         self.guaranteed.stop()
+        self.kept.stop()
         for message in list(self._pending.values()):
             message.fail(
                 OutcomeUnknown(f"{message.label}: the host stopped before it was answered")

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 from quorate.core.errors import NotFound, Refused, UsageError
 from quorate.core.group.group import Group
 from quorate.core.telemetry.error_logging import Cause
+from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.model import durable_message
 from quorate.hosts.agents.model.envelope import decode_call
 from quorate.hosts.agents.model.message import Message
@@ -56,12 +57,13 @@ class DeadLetter(NamedTuple):
         """Deliver the message again with a reset attempt count, and remove it from the list.
 
         Raises:
-            UsageError: The message was sent at most once, so it was not kept.
+            UsageError: The message was not kept: it named `at_most_once`, or its method raised and
+                it was a plain tell from outside a strong turn.
             Refused: It was already retried.
         """
         raise UsageError(
             f"{self.method} to agent {self.target!r} was sent at most once and was not kept: send "
-            "it with options(delivery=...) to have it kept"
+            'it with options(delivery="exactly_once") to have it kept'
         )
 
 
@@ -145,8 +147,23 @@ class DeadLetters:
         self._losses = 0
 
     def add(self, target: str, message: Message, why: str, cause: Cause = "") -> None:
-        """Record a message that could not be delivered, or whose handling failed."""
+        """Record a tell that could not be delivered, or whose handling failed.
+
+        A kept tell goes back to its sender, unless its own method has failed.
+        """
+        has_raised = isinstance(cause, BaseException) and was_attempt(cause)
+        if message.keeper is None or has_raised:
+            self.add_lost(target, message, why, cause)
+        else:
+            message.keeper.on_unhandled(target, message, why, cause)
+
+    def add_lost(self, target: str, message: Message, why: str, cause: Cause = "") -> None:
+        """List a tell that cannot be retried."""
         self.total += 1
+        self._kept.append(self.report(target, message, why, cause))
+
+    def report(self, target: str, message: Message, why: str, cause: Cause) -> DeadLetter:
+        """Log the failure of a tell, show it in the host's health, and return its dead letter."""
         sender = message.sender
         who = "" if sender is None else sender.name or f"host {sender.host}"
         letter = DeadLetter(self._now(), target, message.method, message.kind, who, why)
@@ -154,13 +171,13 @@ class DeadLetters:
         text = f"tell {message.method} to agent {target!r} was lost or failed"
         self._failures.failed("messages", text, why if cause == "" else cause)
         self._last_loss = letter
-        self._kept.append(letter)
+        return letter
 
     def _has_recent_loss(self) -> bool:
         return self._last_loss is not None and self._now() - self._last_loss.at < LOSSES_SHOWN_S
 
     def describe_losses(self) -> str:
-        """Describe the recent dead letters that cannot be retried. Empty if there are none."""
+        """Describe the tells of which `report` has recently learned. Empty if there are none."""
         last = self._last_loss
         if last is None or not self._has_recent_loss():
             return ""
@@ -169,7 +186,7 @@ class DeadLetters:
         return f"{count} lost or failed, most recently {latest}"
 
     def keep(self, letter: DeadLetter, body: bytes, send: Callable[[], None]) -> str:
-        """Add a guaranteed tell that ran out of attempts, and return its ID. `send` retries it."""
+        """Add a tell that can be retried, and return its ID. `send` retries it."""
 
         async def again() -> None:
             if id_ not in letters:

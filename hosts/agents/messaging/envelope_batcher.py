@@ -74,10 +74,11 @@ def unpacked(data: bytes) -> Any:
 Unsent = Callable[[], object]
 Row = tuple[wire.Envelope, Unsent]
 
-SENT_AGAIN: Final = frozenset((wire.ASK, wire.TELL, wire.PIECE))
+SENT_AGAIN: Final = frozenset((wire.ASK, wire.TELL, wire.KEPT_TELL, wire.PIECE))
 """The envelope kinds whose senders handle a failed send. Other kinds are buffered."""
 KEPT_BYTES_MAX: Final = WAITING_BYTES_MAX
 """The buffer limit for one peer. An empty buffer accepts one envelope of any size."""
+ID_BYTES: Final = 9
 AGAIN_S: Final = 0.05
 RECONNECT_S: Final = 2.0
 """How long a link is expected back after it broke, or after the peer's last message."""
@@ -285,4 +286,7 @@ def _size(envelope: wire.Envelope) -> int:
     if kind in (wire.FORWARD, wire.RETURNED):
         *_, enclosed = envelope
         return _size(enclosed)
+    if wire.ENDED <= kind <= wire.MISSING:
+        _, ids = envelope
+        return ID_BYTES * len(ids)
     return 0

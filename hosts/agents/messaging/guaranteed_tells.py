@@ -453,9 +453,11 @@ class GuaranteedSender(TaskOwner):
 
     def _attempt(self, tell: PendingTell, options: dict[str, Any]) -> AskHandle:
         args, kwargs = wire.decode_call(tell.body)
-        return self._ask(tell.target, tell.method, args, kwargs, options, self._sender(tell.sender))
+        return self._ask(
+            tell.target, tell.method, args, kwargs, options, self.sender_of(tell.sender)
+        )
 
-    def _sender(self, name: str) -> Sender:
+    def sender_of(self, name: str) -> Sender:
         """Return the sender with its current epoch, because it may have moved."""
         record = self._directory.peek(name) if name else None
         return Sender(self._context.host_id, name, 0 if record is None else record.epoch)

@@ -24,6 +24,7 @@ from quorate.core.values.codec import Malformed
 from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.activation.mailbox import deadline_of
+from quorate.hosts.agents.messaging.acknowledgements import Acknowledgements
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.envelope_batcher import unpacked
 from quorate.hosts.agents.messaging.forwarding import ForwardingEntry, ForwardingTable
@@ -46,12 +47,13 @@ FORWARD_S: Final = 60.0
 class Peer:
     """A remote host to which replies are sent."""
 
-    __slots__ = ("_inbox", "host", "program")
+    __slots__ = ("_inbox", "host", "program", "tells")
 
-    def __init__(self, inbox: Inbox, host: str) -> None:
+    def __init__(self, inbox: Inbox, host: str, tells: Acknowledgements) -> None:
         self._inbox = inbox
         self.host = host
         self.program = Sender(host)
+        self.tells = tells
 
     def answer(self, id_: int, ok: bool, value: object, flags: int) -> None:
         """See `message.Origin`."""
@@ -78,6 +80,8 @@ class Inbox:
         """
         self.on_cancel = on_cancel
         self.on_read = on_read
+        self._context = context
+        self._parts = parts
         self._host_id = context.host_id
         self._group = context.group
         self._call_soon = context.loop.call_soon
@@ -132,6 +136,8 @@ class Inbox:
             self._take(peer, unpack_message(envelope), 0)
         elif kind == wire.REPLY:
             calls.on_reply(*fields)
+        elif kind == wire.ENDED:
+            calls.kept.on_acknowledged(*fields)
         elif kind == wire.ERROR:
             calls.on_error(*fields)
         elif kind == wire.MOVED:
@@ -155,6 +161,12 @@ class Inbox:
             self.on_read(peer, *fields)
         elif kind == wire.TERMS:
             calls.canceller.on_terms(peer, *fields)
+        elif kind == wire.INQUIRY:
+            self._peer(peer).tells.on_inquiry(*fields)
+        elif kind == wire.MISSING:
+            calls.kept.on_missing(peer, *fields)
+        elif kind == wire.UNHANDLED:
+            calls.kept.on_refused(*fields)
         else:
             self.on_cancel(envelope)
 
@@ -240,6 +252,8 @@ class Inbox:
                 self._envelopes.fail_urgently(origin, message.id, refusal)
                 return
         activation.accept(message)
+        if message.keeper is not None:
+            self._peers[origin].tells.unfinished.add(message.id)
         self._counts["taken"] += 1
 
     def _check_none_in_flight(self, origin: str, target: str) -> None:
@@ -262,11 +276,14 @@ class Inbox:
         record = self._directory.lookup(name)
         return record is not None and self._stand_in(record) is not None
 
+    def _peer(self, host: str) -> Peer:
+        if host not in self._peers:
+            self._peers[host] = Peer(self, host, Acknowledgements(self._context, self._parts, host))
+        return self._peers[host]
+
     def _message(self, origin: str, envelope: MessageEnvelope, hops: int) -> Message:
         """Build the message of an envelope. Its deadline counts from now."""
-        peer = self._peers.get(origin)
-        if peer is None:
-            peer = self._peers[origin] = Peer(self, origin)
+        peer = self._peers.get(origin) or self._peer(origin)
         sender = peer.program
         if envelope.sender_name:
             sender = Sender(origin, envelope.sender_name, envelope.sender_epoch)
@@ -278,6 +295,8 @@ class Inbox:
         message.body = envelope.body
         message.hops = hops
         message.origin = peer
+        if envelope.kind == wire.KEPT_TELL:
+            message.keeper = peer.tells
         return message
 
     # --- returning messages -----------------------------------------------------------------------
@@ -298,7 +317,7 @@ class Inbox:
         self._counts["returned"] += 1
         can_move = home_of(envelope.target) is None
         if not (can_move and isinstance(error, Moved | Fenced | AgentNotFound)):
-            if envelope.kind == wire.TELL:
+            if envelope.kind != wire.ASK:
                 self._on_dead(envelope.target, self._message(origin, envelope, 0), str(error))
             else:
                 self._envelopes.add(origin, [wire.ERROR, envelope.id, wire.error_parts(error)])
@@ -348,8 +367,9 @@ class Inbox:
             message.deadline += self._clock() - message.came_at
 
     def _envelope(self, name: str, epoch: int, message: Message) -> MessageEnvelope:
-        """Rebuild the envelope of a message that came from another host."""
-        assert message.sender is not None
+        """Rebuild the envelope of a message that came from another host, and is leaving again."""
+        assert message.sender is not None and message.origin is not None
+        self._peer(message.origin.host).tells.unfinished.discard(message.id)
         assert not message.ended  # only an unhandled message is returned or forwarded
         return unpack_message(wire.of_message(message, message.sender, name, epoch, self._clock()))
 
@@ -412,7 +432,7 @@ class Inbox:
             sent,
             lambda: self._give_back(origin, envelope, Moved(f"host {host!r} is unreachable")),
         )
-        if envelope.kind == wire.ASK:
+        if envelope.kind != wire.TELL:  # its sender waits for it
             self._envelopes.add(origin, [wire.AT, envelope.id, host])
 
     # --- flushes ----------------------------------------------------------------------------------
@@ -465,8 +485,14 @@ class Inbox:
 
     # --- maintenance ------------------------------------------------------------------------------
 
+    def has_tell_senders(self) -> bool:
+        """Return whether other hosts have recently sent tells here that they keep."""
+        return any(peer.tells.is_in_use for peer in self._peers.values())
+
     def sweep(self) -> None:
-        """Discard old forwarding information."""
+        """Discard old forwarding information and acknowledgements."""
+        for peer in self._peers.values():
+            peer.tells.sweep(self._clock())
         self.forwards.sweep(self._clock())
         drop_oldest(self._given_back, GIVEN_BACK_MAX_PAIRS)
 

@@ -64,7 +64,9 @@ class OutgoingMessage(Message):
         "bucket",
         "caller",
         "held_in",
+        "inquire_at",
         "is_queued_tell",
+        "kept_body",
         "known",
         "peer",
         "route",
@@ -73,7 +75,14 @@ class OutgoingMessage(Message):
         "timeout_s",
         "turn",
         "was_held",
+        "was_inquired",
     )
+
+    # Only `KeptTells` sets these, so that an ask does not pay for them.
+    kept_body: bytes | None
+    """The encoded arguments, which outlast the start of the turn. None if `args` has them."""
+    inquire_at: float
+    was_inquired: bool
 
     def __init__(
         self, caller: Caller, target: str, kind: str, method: str, options: dict[str, Any] | None

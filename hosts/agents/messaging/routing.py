@@ -12,6 +12,7 @@ import asyncio
 import math
 from collections.abc import Callable
 from contextlib import suppress
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
@@ -50,6 +51,7 @@ from quorate.hosts.agents.model.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
+    from quorate.hosts.agents.messaging.kept_tells import KeptTells
     from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.model.context import AgentContext
 
@@ -76,6 +78,7 @@ class MessageRouter(TaskOwner):
         parts: AgentParts,
         *,
         stand_in: Callable[[AgentRecord], str | None],
+        kept: KeptTells,
     ) -> None:
         """`stand_in(record)` returns the host that answers for an agent without a majority."""
         super().__init__(context.group, "find an agent")
@@ -87,6 +90,7 @@ class MessageRouter(TaskOwner):
         self._activation_for = parts.activations.activation_for
         self._on_dead = parts.dead_letters.add
         self._stand_in = stand_in
+        self._kept = kept
         self._host_id = context.host_id
         self._program = Sender(context.host_id)
         self.last_id = context.group.rng.getrandbits(30) << wire.RUN_SHIFT
@@ -187,6 +191,9 @@ class MessageRouter(TaskOwner):
                 self.pending[message.id] = message
         else:
             route.has_tells = True
+            if message.keeper is not None:
+                assert isinstance(message, OutgoingMessage)
+                self._kept.on_sent(message, route.host, route.used_at)
         self._counts["remote"] += 1
         self._envelopes.add(route.host, parts, lambda: self._on_unsent(target, route.host, message))
 
@@ -276,6 +283,8 @@ class MessageRouter(TaskOwner):
         """Stop tracking a message."""
         if not isinstance(message, OutgoingMessage):
             return
+        if message.keeper is not None:
+            self._kept.take(message.id)
         self.pending.pop(message.id, None)
         route = message.route
         message.route = None
@@ -513,11 +522,12 @@ class MessageRouter(TaskOwner):
         return is_up and self._directory.runs(record) and not self._envelopes.is_busy(record.host)
 
     async def stop_sending_to(self, peer: str, epoch: int) -> None:
-        """Hold the messages for a stopping host, and wait for its answers to the earlier asks."""
+        """Hold the messages for a stopping host, and wait for its answers to the earlier ones."""
         if self._context.is_up(peer):
             self._closing[peer] = epoch
         until = self._now() + 2 * FLUSH_TIMEOUT_S
-        while self._now() < until and any(ask.peer == peer for ask in self.pending.values()):  # noqa: ASYNC110
+        awaited = self.pending.values(), self._kept.sent.values()
+        while self._now() < until and any(sent.peer == peer for sent in chain(*awaited)):  # noqa: ASYNC110
             await asyncio.sleep(ANSWERS_POLL_S)
 
     def on_peer_down(self, peer: str) -> None:

@@ -3,7 +3,7 @@
 Envelopes from peers are validated here before use, and a malformed one raises `ValueError`. User
 values are embedded as bytes, so they are encoded and decoded only once.
 
-    ASK, TELL  the fields of `MessageEnvelope`
+    ASK, TELL, KEPT_TELL  the fields of `MessageEnvelope`
     REPLY      [kind, id, body, flags]               ERROR     [kind, id, error parts]
     MOVED      [kind, id, host, epoch]               RETURNED  [kind, host, epoch, envelope]
     FLUSH      [kind, token, target, origin, hops, epoch]
@@ -12,6 +12,7 @@ values are embedded as bytes, so they are encoded and decoded only once.
     FORWARD    [kind, origin, hops, envelope]
     TERMS      [kind, id, timeout_ms, stops]         CANCEL    [kind, id, target, origin, hops, why]
     PIECE      [kind, id, number, body]              READ      [kind, id, number]
+    ENDED, INQUIRY, MISSING  [kind, ids]             UNHANDLED [kind, id, why]
 """
 
 from collections.abc import Callable
@@ -45,6 +46,8 @@ from quorate.hosts.user_code.remote_errors import (
 TYPE: Final = "agents"
 """The type of the message that carries a batch, under `b`."""
 
+KEPT_TELL: Final = -1
+"""A tell that must be acknowledged. Like the other two kinds of message, it is at most `TELL`."""
 ASK: Final = 0
 TELL: Final = 1
 REPLY: Final = 2
@@ -60,6 +63,11 @@ TERMS: Final = 11
 CANCEL: Final = 12
 PIECE: Final = 13
 READ: Final = 14
+ENDED: Final = 15
+INQUIRY: Final = 16
+MISSING: Final = 17
+UNHANDLED: Final = 18
+"""These four are about kept tells, which no host sends before `CALL_RULES_VERSION`."""
 
 RUN_SHIFT: Final = 32
 """A message number has a counter in this many bits, and its sending process above them."""
@@ -80,6 +88,8 @@ ITEM_BYTES_MAX: Final = 4 * 1024 * 1024
 """The size limit of an item of a stream."""
 CHAIN_NAMES_MAX: Final = 64
 HOPS_MAX: Final = 8
+IDS_MAX: Final = 4096
+"""How many message numbers one envelope lists."""
 BATCH_ENVELOPES_MAX: Final = 512
 BATCH_BYTES_MAX: Final = 512 * 1024
 TEXT_CHARS_MAX: Final = 2000
@@ -138,8 +148,10 @@ _SHAPES: Final[dict[int, tuple[type | tuple[type, ...], ...]]] = {
     CANCEL: (int, int, str, str, int, str),
     PIECE: (int, int, int, bytes),
     READ: (int, int, int),
+    UNHANDLED: (int, int, str),
 }
-_SHAPES[TELL] = _SHAPES[ASK]
+_SHAPES[TELL] = _SHAPES[KEPT_TELL] = _SHAPES[ASK]
+_SHAPES[ENDED] = _SHAPES[INQUIRY] = _SHAPES[MISSING] = (int, list)
 
 
 def check(envelope: Any) -> Envelope:
@@ -156,6 +168,8 @@ def check(envelope: Any) -> Envelope:
     chain = parts[CHAIN_INDEX] if kind <= TELL else None
     if chain and (len(chain) > CHAIN_NAMES_MAX or not all(type(name) is str for name in chain)):
         raise ValueError("an envelope with a malformed chain")
+    if ENDED <= kind <= MISSING and not set(map(type, parts[-1])) <= {int}:
+        raise ValueError("an envelope with malformed message numbers")
     return parts
 
 
@@ -217,8 +231,9 @@ def of_message(message: Message, sender: Sender, target: str, epoch: int, now: f
     left_ms = max(1, int((message.deadline - now) * 1000))
     if message.until:
         message.set_option(WAIT_S, message.until - now)
+    tell_kind = TELL if message.keeper is None else KEPT_TELL
     return [
-        ASK if message.kind == "ask" else TELL,
+        ASK if message.kind == "ask" else tell_kind,
         message.id,
         target,
         epoch,

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 from quorate.core.errors import QuorateError
 
 if TYPE_CHECKING:
+    from quorate.core.telemetry.error_logging import Cause
     from quorate.hosts.agents.model.method_latency import Timing
 
 WAITING_BYTES_MAX: Final = 256 << 20
@@ -20,6 +21,8 @@ MESSAGE_BYTES: Final = 1024
 """What a waiting message is charged in addition to its arguments."""
 TELL_KEPT_S: Final = 30.0
 """A tell that cannot be routed for this long becomes a dead letter."""
+UNKNOWN_OUTCOME: Final = "the outcome is unknown"
+"""Begins the reason of a dead letter whose tell may have been handled."""
 PATIENT: Final = "patient"
 """The option of a background ask without a timeout. It must start within the default timeout, and
 then has as long again to finish."""
@@ -78,6 +81,18 @@ class Origin(Protocol):
     def answer(self, id_: int, ok: bool, value: object, flags: int) -> None: ...
 
 
+class Keeper(Protocol):
+    """Learns what becomes of a plain tell: its sender, or its proxy on another host."""
+
+    def on_ended(self, tell: Message, /) -> None:
+        """Called when the tell has ended on this host."""
+        ...
+
+    def on_unhandled(self, target: str, tell: Message, why: str, cause: Cause, /) -> None:
+        """Called before that, if the tell has failed and its method is not to blame."""
+        ...
+
+
 Work = Callable[[Any], Awaitable[object]]
 
 
@@ -100,6 +115,7 @@ class Message:
         "hops",
         "id",
         "is_stored",
+        "keeper",
         "kind",
         "kwargs",
         "level",
@@ -146,6 +162,7 @@ class Message:
             self.level = options.get("consistency")
             self.stops = options.get("on_cancel") == "stop"
         self.origin: Origin | None = None
+        self.keeper: Keeper | None = None
         self.id = 0
         """The number under which `origin` waits for the answer."""
         self.came_at = 0.0
@@ -199,6 +216,8 @@ class Message:
                     future.set_result(value)
                 else:
                     future.set_exception(value)  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
+        elif self.keeper is not None:
+            self.keeper.on_ended(self)
         elif self.origin is not None and self.kind == "ask":
             self.origin.answer(self.id, ok, value, self.flags)
         if self.on_end is not None:

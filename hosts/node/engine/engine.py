@@ -370,6 +370,8 @@ class AgentEngine:
         if self._started and not self._stopped:
             await parts.restarts.hand_back(self.live.values())
             parts.local_runs.stop()  # or the runs would reactivate their agents
+            if parts.inbox.has_tell_senders() and not self._context.cut_off():
+                parts.lease.is_leaving = True  # they keep what is returned until this host is back
             is_leaving = parts.lease.is_leaving
             has_parked = any(agent.mailbox.parked for agent in self.live.values())
             if is_leaving:

@@ -35,7 +35,7 @@ from quorate.hosts.agents.model.message import Message as AgentMessage
 from quorate.hosts.agents.model.names import check_name
 from quorate.hosts.agents.model.signatures import PASS_THROUGH
 from quorate.hosts.api.agents import Agents
-from quorate.hosts.client.frames import PATIENT_OPTION
+from quorate.hosts.client.frames import PATIENT_OPTION, keeps_tells
 from quorate.hosts.server.rpc.call import Call
 
 METHOD_CHARS_MAX: Final = 256
@@ -131,18 +131,21 @@ async def ask(call: Call, message: Message) -> tuple[Any, int]:
     return await answer, sent.flags
 
 
-async def tell(call: Call, message: Message) -> bool | None:
+async def tell(call: Call, message: Message) -> bool:
+    """Return whether a stored tell is new, or whether a notice will report the end of another."""
     name, method, args, kwargs, options = opened(call, message)
     options.pop(STREAM, None)
     parts = call.host.runtime.agents.parts
     if OWNER in options and RECEIPT in options:
         return await parts.calls.store_tell(name, method, args, kwargs, options)
     try:
-        parts.calls.tell(name, method, args, kwargs, options)
+        sent = parts.calls.tell(name, method, args, kwargs, options)
     except MailboxFull as error:  # the client's `tell` has already returned
         parts.dead_letters.add(name, AgentMessage("tell", method), str(error))
         raise
-    return None
+    if sent is None or not keeps_tells(call.client.release):
+        return False
+    return call.connection.tells.follow(call.request.id, sent)
 
 
 async def keep_dead(

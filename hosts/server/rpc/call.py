@@ -18,6 +18,7 @@ from quorate.core.values import typed
 from quorate.hosts.client import frames
 from quorate.hosts.node.health.client_registry import ConnectedClient
 from quorate.hosts.node.host import Host
+from quorate.hosts.server.rpc.tell_reports import TellReports
 from quorate.hosts.settings.roles import Role
 
 log = logging.getLogger("quorate.admin")
@@ -34,6 +35,7 @@ class Connection(Protocol):
     now: Callable[[], float]
     stores: dict[tuple[str, str], Any]
     """The handles of the stores that the client has used, by name and settings."""
+    tells: TellReports
 
     def send(self, kind: int, request: frames.Request, value: object) -> int: ...
     def end(self, call: Call, kind: int, value: object) -> None: ...

@@ -38,6 +38,7 @@ from quorate.hosts.node.membership.client_redirect import admin_address
 from quorate.hosts.server.rpc.call import Call, checked
 from quorate.hosts.server.rpc.dispatch import dispatch_table
 from quorate.hosts.server.rpc.group import pulse_answer
+from quorate.hosts.server.rpc.tell_reports import TellReports
 from quorate.hosts.settings.roles import Role, demand
 
 CALLS: Final = dispatch_table()
@@ -77,6 +78,10 @@ class CallHandler:
         self._audit = audit
         self.client = ConnectedClient(host.runtime.group.clock.monotonic, role)
         self.stores: dict[tuple[str, str], Any] = {}
+        self.tells = TellReports(
+            lambda ids: self.send(frames.TOLD, NOTICE, ids, always=True),
+            lambda: host.runtime.agents.parts.activations.context.departure.is_stopping,
+        )
         self._open: dict[int, Call] = {}
         self._unsent: deque[frames.Reply] = deque()
         self._urgent: deque[frames.Reply] = deque()
@@ -162,7 +167,7 @@ class CallHandler:
         """
         self._tell_addresses(other_addresses(self.host))
         self.send(frames.LEAVING, NOTICE, float(grace_s))
-        await asyncio.sleep(LEAVE_S)
+        await asyncio.gather(asyncio.sleep(LEAVE_S), self.tells.finish(grace_s))
         for call in [call for call in self._open.values() if call.changes]:
             while not call.is_over:
                 await self._frame_taken.wait()
@@ -321,6 +326,7 @@ class CallHandler:
 
     async def close(self) -> None:
         """Cancel the open calls of a client that has disconnected."""
+        self.tells.close()
         calls = list(self._open.values())
         for call in calls:
             self._cancel(call)

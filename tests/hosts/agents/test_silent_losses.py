@@ -217,10 +217,10 @@ async def test_the_request_id_of_a_dead_letter_outlasts_its_hour():
 
 @pytest.mark.parametrize("writes", [False, True])
 @pytest.mark.parametrize("raises", [False, True])
-async def test_an_error_after_a_stop_warns_of_lost_writes(usage_log, writes, raises):
+async def test_an_error_after_a_stop_warns_that_the_agent_stays(usage_log, writes, raises):
     async with one_on_b(Account) as (_, account):
         await asyncio.gather(account.close(writes, raises), return_exceptions=True)
-        assert len(usage_log()) == (writes and raises)
+        assert len(usage_log()) == raises
 
 
 @pytest.mark.parametrize(
@@ -261,7 +261,7 @@ async def test_only_a_reader_that_misses_items_discards_writes(usage_log, method
         ),
         (
             (TurnBuffer, "has_writes", False),
-            test_an_error_after_a_stop_warns_of_lost_writes,
+            test_an_error_after_a_stop_warns_that_the_agent_stays,
             {"writes": True, "raises": True},
         ),
         (

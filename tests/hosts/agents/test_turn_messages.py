@@ -71,12 +71,12 @@ class SharingSender(quorate.Agent):
 
     async def send(self, number):
         receiver = self.agents.get("receiver")
+        if number % 5 == 4:
+            await sleep(0.001 * (number % 3))
+            assert (await receiver.items())[-1] == number - 1
         await self.state.put("last", number)
         receiver.tell.add(number)
         await self.agents.queue("jobs").put(number)
-        if number % 5 == 4:
-            await sleep(0.001 * (number % 3))
-            assert (await receiver.items())[-1] == number
 
 
 @asynccontextmanager
@@ -129,87 +129,6 @@ async def rollback():
         assert (await items(cluster))[3:] == ["committed", "progress"]
 
 
-async def release_by_ask():
-    async def act(_, receiver):
-        receiver.tell.add("released")
-        receiver.options(delivery="exactly_once").tell.add("named")
-        seen = await receiver.items()
-        receiver.tell.add("later")
-        attempts.append(seen)
-
-    async with started() as cluster:
-        await turn(cluster, act, fails=True)
-        assert attempts == [["released"]] == [await items(cluster)]
-        await turn(cluster, act)
-        assert await items(cluster) == ["released", "released", "named", "later"]
-
-
-async def releases_keep_their_order():
-    async def act(_, receiver):
-        asks = []
-        for number in range(400):
-            receiver.tell.add(number)
-            asks.append(receiver.ask.items())
-        return [len(await ask) for ask in asks]
-
-    async with started() as cluster:
-        assert await turn(cluster, act, timeout=60) == list(range(1, 401))
-        assert cluster.hosts["a"].runtime.agents.parts.activations.live["sender"].commits < 5
-
-
-async def test_many_releases_fail_together(monkeypatch):
-    async def act(_, receiver):
-        for number in range(600):
-            receiver.tell.add(number)
-            ask = receiver.ask.items()
-        await ask
-
-    async def refuse(*_):
-        raise quorate.NotCommitted("refused")
-
-    async with started() as cluster:
-        monkeypatch.setattr(Activation, "commit", refuse)
-        with pytest.raises(quorate.NotCommitted):
-            await turn(cluster, act)
-        assert await items(cluster) == []
-
-
-async def release_by_await():
-    async def act(sender, _):
-        queue = sender.agents.queue("jobs")
-        _, cancelled, awaited = await queue.put_many(["first", "cancelled", "awaited"])
-        await cancelled.cancel()
-        await queue.put("named", delivery="exactly_once")
-        assert await awaited is None
-        await queue.put("later")
-
-    async with started() as cluster:
-        worker = asyncio.create_task(cluster.hosts["b"].queue("jobs").work(record))
-        await turn(cluster, act, fails=True)
-        assert attempts == ["first", "awaited"]
-        await turn(cluster, act)
-        assert attempts[2:] == ["first", "awaited", "named", "later"]
-        worker.cancel()
-
-
-async def test_a_turn_that_looks_for_its_job_releases_it():
-    async def act(sender, _):
-        queue = sender.agents.queue("jobs")
-        await queue.put("taken")
-        async for job in queue.take(wait=False):
-            await job.done()
-            attempts.append(job.value)
-        worker = asyncio.create_task(cluster.hosts["b"].queue("jobs").work(record))
-        polled = await queue.put("polled")
-        while (await queue.get(polled.id)).status != "done":
-            await sleep(0.1)
-        worker.cancel()
-
-    async with started() as cluster:
-        await turn(cluster, act)
-        assert attempts == ["taken", "polled"]
-
-
 async def test_tells_and_jobs_that_exceed_a_commit_are_uploaded(monkeypatch):
     async def act(sender, receiver):
         for number in range(10):
@@ -257,23 +176,19 @@ async def stop_with_backlog():
 
 
 async def next_life():
-    async def act(sender, receiver):
-        receiver.tell.nap(0.1)
-        receiver.tell.fail("before the stop", False)
+    async def send_backlog(_, receiver):
         receiver.tell.nap(5)
         for number in range(200):
             receiver.tell.add(number)
+
+    async def act(sender, receiver):
         await sender.agents.stop("receiver")
         receiver.tell.add("new")
 
     async with started() as cluster:
+        await turn(cluster, send_backlog)
         await turn(cluster, act, settle_s=10)
-        assert attempts == ["before the stop"]
         assert await items(cluster) == ["new"]
-
-
-async def record(value):
-    attempts.append(value)
 
 
 async def own_job_ids():
@@ -384,11 +299,8 @@ async def failed_shared_commit():
 
 BUGS = {
     rollback: (GuaranteedSender, "joins_commit", lambda *_: False),
-    release_by_ask: (GuaranteedSender, "release_tells", lambda *_: None),
-    releases_keep_their_order: (durable_messages, "AWAITED_MS", 0),
     stop_with_backlog: (durable_messages, "precedes_stop", lambda *_: False),
-    next_life: (GuaranteedSender, "release_before_stop", lambda *_: sleep(0)),
-    release_by_await: (outbox, "strong_turn", lambda: None),
+    next_life: (durable_messages, "precedes_stop", lambda *_: False),
     own_job_ids: (outbox, "position_of", lambda row: row.key),
     any_tell: (CommitSharing, "may_overlap", lambda *_: False),
     priorities: (DurableMessages, "_enqueue", DurableMessages.__base__._enqueue),

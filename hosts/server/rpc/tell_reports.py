@@ -1,0 +1,77 @@
+"""Reports to a client which of its plain tells have ended, so that it can forget them.
+
+If the connection is lost first, the client makes dead letters of the others.
+"""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from itertools import batched
+from typing import Final
+
+from quorate.hosts.agents.model.envelope import IDS_MAX
+from quorate.hosts.agents.model.message import Message
+
+PROGRESS_S: Final = 2.0
+"""A host that sends its client away waits for the tells while one of them ends in this time."""
+GRACE_RATIO: Final = 0.8
+"""The share of the client's grace period for which it waits at most."""
+
+
+class TellReports:
+    """The unfinished tells of one client's connection.
+
+    `report` sends the numbers of some calls. `is_stopping` tells whether the host is stopping.
+    """
+
+    def __init__(
+        self, report: Callable[[list[int]], object], is_stopping: Callable[[], bool]
+    ) -> None:
+        self._report = report
+        self._is_stopping = is_stopping
+        self._loop = asyncio.get_running_loop()
+        self._unfinished: set[int] = set()
+        self._unreported: list[int] = []
+        self._is_closed = False
+
+    def follow(self, id_: int, tell: Message) -> bool:
+        """Report the end of the tell that a call has sent, or return False if no report follows."""
+        if self._is_closed or tell.ended:
+            return False
+        self._unfinished.add(id_)
+        tell.on_end = partial(self._on_end, id_)
+        return True
+
+    def _on_end(self, id_: int, error: BaseException | None) -> None:
+        if id_ not in self._unfinished:
+            return
+        self._unfinished.remove(id_)
+        if error is not None and self._is_stopping():
+            return  # this host's dead letter is about to be lost, so the client must make one
+        if not self._unreported:
+            self._loop.call_soon(self._flush)
+        self._unreported.append(id_)
+
+    def _flush(self) -> None:
+        for ids in batched(self._unreported, IDS_MAX, strict=False):
+            self._report(list(ids))
+        self._unreported.clear()
+
+    async def finish(self, grace_s: float) -> None:
+        """Wait for the tells, and then let the client forget those that are still in a mailbox.
+
+        Nothing has failed, so they must not become dead letters when the connection is closed.
+        """
+        until = self._loop.time() + GRACE_RATIO * grace_s
+        while (count := len(self._unfinished)) and (left_s := until - self._loop.time()) > 0:
+            await asyncio.sleep(min(PROGRESS_S, left_s))
+            if len(self._unfinished) == count:
+                break
+        self._unreported += self._unfinished
+        self._flush()
+        self.close()
+
+    def close(self) -> None:
+        """Report nothing more."""
+        self._is_closed = True
+        self._unfinished.clear()

@@ -1,0 +1,334 @@
+"""Nothing that a turn defers takes effect before its commit, and nothing passes its tells after."""
+
+import asyncio
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.hosts.agents.activation.activation import Activation
+from quorate.hosts.agents.messaging import calls
+from quorate.hosts.agents.model.turn import Turn
+from quorate.hosts.agents.reminders import timers
+from quorate.hosts.api import agent_service
+from quorate.hosts.queues import queue as queue_module
+from tests.async_tests import run_test
+from tests.hosts.runs.hosts import pause
+
+pytestmark = pytest.mark.slow
+
+SIZES = pytest.mark.parametrize("size", [1, 3, 5])
+script = []
+seen = []
+tasks = []
+
+
+class Log(quorate.Agent):
+    async def note(self, text):
+        seen.append(text)
+
+    async def read(self):
+        return list(seen)
+
+    async def lines(self):
+        yield list(seen)
+
+    @quorate.durable
+    async def order(self):
+        return None
+
+
+class Desk(quorate.Agent):
+    async def act(self):
+        return await script[-1](self, self.agents.get(Log, "log"))
+
+    async def visit(self):
+        await self.state.put("visits", await self.visits() + 1)
+
+    @quorate.shared
+    async def visits(self):
+        return await self.state.get("visits", default=0)
+
+
+class SharingDesk(Desk):
+    share_commits = True
+
+
+@asynccontextmanager
+async def desk_on(size, cls=Desk):
+    """Yield a host, and its proxy for a desk whose log is on another host if there is one."""
+    seen.clear()
+    async with VirtualCluster.local(size) as cluster:
+        for host in cluster.hosts.values():
+            host.agents.register(cls)
+            host.agents.register(Log)
+            await host.agents.ready(30)
+        home = cluster.hosts["a"]
+        await home.agents.start(Log, "log", hints={"host": host.id})
+        desk = home.agents.get(cls, "desk", hints={"host": "a"})
+        await desk.visit()
+        try:
+            yield home, desk
+        finally:
+            while tasks:
+                tasks.pop().cancel()
+
+
+async def run_turn(desk, act):
+    script[:] = [act]
+    try:
+        return await desk.act()
+    finally:
+        await pause(2)
+
+
+async def jobs_of(host):
+    return [job.value async for job in host.queue("jobs").list()]
+
+
+# --- waiting for what only the commit sends -------------------------------------------------------
+
+WAITS = {
+    "ask": lambda desk, log, job: log.read(),
+    "pending ask": lambda desk, log, job: log.ask.read(),
+    "retried ask": lambda desk, log, job: log.options(retry=3).read(),
+    "urgent ask": lambda desk, log, job: log.options(priority="high").read(),
+    "ask in a task": lambda desk, log, job: asyncio.create_task(log.read()),
+    "stream": lambda desk, log, job: anext(log.lines()),
+    "run": lambda desk, log, job: log.order(),
+    "stop": lambda desk, log, job: desk.agents.stop("log"),
+    "job": lambda desk, log, job: job,
+    "get": lambda desk, log, job: desk.agents.queue("jobs").get(job.id),
+    "take": lambda desk, log, job: anext(desk.agents.queue("jobs").take()),
+}
+
+
+@SIZES
+async def test_a_wait_for_a_deferred_tell_or_job_is_refused_and_leaves_nothing(size):
+    async with desk_on(size) as (host, desk):
+        for wait in WAITS.values():
+
+            async def act(desk, log, wait=wait):
+                await desk.visit()
+                log.tell.note("told")
+                await wait(desk, log, await desk.agents.queue("jobs").put("put"))
+
+            with pytest.raises(quorate.UsageError, match=r'commits.*delivery="at_most_once"'):
+                await run_turn(desk, act)
+            assert (seen, await jobs_of(host), await desk.visits()) == ([], [], 1)
+
+
+@pytest.mark.parametrize("checker", [calls, agent_service, queue_module])
+def test_injected_bug_a_wait_is_not_refused(checker, monkeypatch):
+    monkeypatch.setattr(checker, "check_none_deferred", lambda *_: None)
+    with pytest.raises((pytest.fail.Exception, quorate.Unavailable)):
+        run_test(test_a_wait_for_a_deferred_tell_or_job_is_refused_and_leaves_nothing, size=1)
+
+
+@SIZES
+async def test_a_turn_that_catches_the_refusal_commits_its_tell_and_job_once(size):
+    async def act(desk, log):
+        log.tell.note("told")
+        job = await desk.agents.queue("jobs").put("put")
+        for wait in WAITS.values():
+            with pytest.raises(quorate.UsageError):
+                await wait(desk, log, job)
+
+    async with desk_on(size) as (host, desk):
+        await run_turn(desk, act)
+        assert (seen, await jobs_of(host)) == (["told"], ["put"])
+
+
+@SIZES
+async def test_a_wait_that_needs_nothing_deferred_is_not_refused(size):
+    async def act(desk, log):
+        jobs = desk.agents.queue("jobs")
+        await log.note("asked")
+        log.options(delivery="at_most_once").tell.note("at once")
+        log.options(delivery="exactly_once").tell.note("may be passed")
+        assert await log.read() == ["asked", "at once"]
+        log.tell.note("deferred")
+        desk.me.tell.visit()
+        assert await desk.me.visits() == 1
+        assert await desk.agents.get(Log, "other log").read() == ["asked", "at once"]
+        early = await jobs.put("at once", delivery="at_most_once")
+        await (await jobs.put("cancelled")).cancel()
+        await (await anext(jobs.take())).done("result")
+        await jobs.put("deferred")
+        assert await early == "result" and (await jobs.get(early.id)).status == "done"
+
+    async with desk_on(size) as (host, desk):
+        await run_turn(desk, act)
+        assert seen[2:] == ["may be passed", "deferred"]
+        assert [job.value async for job in host.queue("jobs").take(wait=False)] == ["deferred"]
+
+
+async def test_a_task_of_a_turn_that_has_returned_waits_for_its_tell_and_job():
+    async def follow(log, job):
+        seen.append(await log.read())
+        seen.append(await job)
+
+    async def act(desk, log):
+        log.tell.note("told")
+        desk.task = asyncio.create_task(follow(log, await desk.agents.queue("jobs").put(7)))
+
+    async with desk_on(3) as (host, desk):
+        worker = asyncio.create_task(host.queue("jobs").work(str))
+        await run_turn(desk, act)
+        assert seen == ["told", ["told"], "7"]
+        worker.cancel()
+
+
+# --- what a failed turn leaves --------------------------------------------------------------------
+
+
+async def tick():
+    seen.append("tick")
+
+
+async def change_everything(desk, _):
+    desk.ticker.cancel()
+    desk.timer(lambda: seen.append("late"), after=0.5)
+    await desk.visit()
+    await desk.stop()
+
+
+@SIZES
+@pytest.mark.parametrize("failure", ["raises", "commit", "shared commit"])
+async def test_a_failed_turn_neither_stops_its_agent_nor_changes_its_timers(size, failure):
+    async def start_ticker(desk, _):
+        desk.ticker = desk.timer(tick, every=1)
+
+    async def act(desk, log):
+        await change_everything(desk, log)
+        if failure == "raises":
+            raise ValueError("declined")
+
+    async def refuse(*_):
+        raise quorate.NotCommitted("refused")
+
+    async with desk_on(size, SharingDesk if failure == "shared commit" else Desk) as (_, desk):
+        await run_turn(desk, start_ticker)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Activation, "commit", refuse)
+            script[:] = [act]
+            failed, _ = await asyncio.gather(desk.act(), desk.visits(), return_exceptions=True)
+        assert isinstance(failed, ValueError | quorate.NotCommitted)
+        seen.clear()
+        await pause(3)
+        assert (seen, await desk.visits()) == (["tick"] * 3, 1)
+
+        await run_turn(desk, change_everything)
+        assert await desk.visits() == 0
+
+
+@pytest.mark.parametrize("failure", ["raises", "commit", "shared commit"])
+def test_injected_bug_a_failed_turn_is_not_taken_back(failure, monkeypatch):
+    monkeypatch.setattr(Turn, "take_back", lambda _: None)
+    test = test_a_failed_turn_neither_stops_its_agent_nor_changes_its_timers
+    with pytest.raises(AssertionError):
+        run_test(test, size=1, failure=failure)
+
+
+async def test_a_timer_that_sets_itself_again_outlasts_a_failure():
+    async def act(desk, _):
+        async def poll():
+            await tick()
+            desk.timer(poll, after=0.8)
+            raise ConnectionError("the service is down")
+
+        desk.timer(poll, after=0)
+
+    async with desk_on(1) as (_, desk):
+        await run_turn(desk, act)
+        assert seen == ["tick"] * 3
+
+
+def test_injected_bug_a_failure_ends_a_timer_that_sets_itself_again(monkeypatch):
+    monkeypatch.setattr(timers, "_on_rollback", Activation.on_rollback)
+    with pytest.raises(AssertionError):
+        run_test(test_a_timer_that_sets_itself_again_outlasts_a_failure)
+
+
+async def test_a_timer_that_a_failed_turn_has_set_is_warned_of(usage_log):
+    async def act(desk, _):
+        desk.timer(tick, after=1)
+        raise ValueError("declined")
+
+    async with desk_on(1) as (_, desk):
+        with suppress(ValueError):
+            await run_turn(desk, act)
+        assert not seen and len(usage_log()) == 1
+
+
+# --- later messages -------------------------------------------------------------------------------
+
+LATER = {
+    "tell": lambda log: log.tell.note("closed"),
+    "at_most_once": lambda log: log.options(delivery="at_most_once").tell.note("closed"),
+    "at_least_once": lambda log: log.options(delivery="at_least_once").tell.note("closed"),
+    "exactly_once": lambda log: log.options(delivery="exactly_once").tell.note("closed"),
+    "ask": lambda log: log.ask.note("closed"),
+}
+
+
+async def start_closer(desk, log):
+    """Start a task that calls each function in `desk.tickets` with the log."""
+
+    async def close_tickets():
+        while True:
+            (await desk.tickets.get())(log)
+
+    desk.tickets = asyncio.Queue()
+    tasks.append(asyncio.create_task(close_tickets()))
+
+
+@SIZES
+@pytest.mark.parametrize("cls", [Desk, SharingDesk])
+async def test_no_message_of_a_task_passes_the_tells_of_a_turn_that_has_returned(size, cls):
+    async with desk_on(size, cls) as (_, desk):
+        await run_turn(desk, start_closer)
+        for close in LATER.values():
+
+            async def act(desk, log, close=close):
+                log.tell.note("opened")
+                desk.tickets.put_nowait(close)
+
+            await run_turn(desk, act)
+            await asyncio.gather(desk.visit(), desk.act(), desk.visit())
+            await pause(1)
+        assert seen == ["opened", "closed"] * 2 * len(LATER)
+
+
+@pytest.mark.parametrize("cls", [Desk, SharingDesk])
+def test_injected_bug_a_task_does_not_wait_for_the_commit(cls, monkeypatch):
+    monkeypatch.setattr(Activation, "uncommitted_teller", lambda *_: None)
+    test = test_no_message_of_a_task_passes_the_tells_of_a_turn_that_has_returned
+    with pytest.raises(AssertionError):
+        run_test(test, size=3, cls=cls)
+
+
+@pytest.mark.parametrize("cls", [Desk, SharingDesk])
+async def test_a_task_waits_only_for_tells_to_its_receiver_and_outlasts_their_failure(cls):
+    async def act(desk, log):
+        log.tell.note("opened")
+        desk.tickets.put_nowait(lambda _: desk.agents.get(Log, "other log").tell.note("other"))
+        desk.tickets.put_nowait(LATER["tell"])
+
+    commit = Activation.commit
+
+    async def refuse_late(activation, *args):
+        if activation.name != "desk":
+            return await commit(activation, *args)
+        await pause(1)
+        seen.append("refused")
+        raise quorate.NotCommitted("refused")
+
+    async with desk_on(3, cls) as (host, desk):
+        await run_turn(desk, start_closer)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Activation, "commit", refuse_late)
+            await asyncio.gather(run_turn(desk, act), desk.visits(), return_exceptions=True)
+        assert seen == ["other", "refused", "closed"]
+        assert not host.agents.dead_letters()

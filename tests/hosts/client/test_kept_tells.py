@@ -1,0 +1,134 @@
+"""A client keeps a plain tell until it has ended, and makes a dead letter of one that is lost."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+
+import quorate
+import quorate.sync
+from quorate.hosts.client import dial
+from tests.hosts.client.cluster_support import PATIENT, Line, hosts, scenario, signs, until
+
+pytestmark = pytest.mark.processes
+
+started = []
+
+
+class Events(quorate.Agent):
+    turn_timeout_s = 120
+
+    async def record(self, number):
+        started.append(number)
+        if number == "slow":
+            await signs["go on"].wait()
+
+    async def ping(self):
+        return None
+
+
+@asynccontextmanager
+async def events_on_last(count, **settings):
+    started.clear()
+    async with hosts(count, **settings) as cluster:
+        await list(cluster.hosts.values())[-1].agents.start(Events, "events")
+        yield cluster
+
+
+async def tell_backlog(client):
+    """Send one tell that is handled, one that keeps running, and three that wait."""
+    events = client.agents.get("events")
+    for number in ("handled", "slow", 0, 1, 2):
+        events.tell.record(number)
+    await until(lambda: "slow" in started and len(client.agents._calls._telling) == 0)
+    return events
+
+
+def kept_count(client):
+    connection = client.agents._calls._link.connection
+    return connection and len(connection.tells)
+
+
+@pytest.mark.parametrize("count", [1, 3])
+@scenario
+async def test_the_unfinished_tells_of_a_lost_connection_become_dead_letters(count):
+    async with (
+        events_on_last(count) as cluster,
+        Line(cluster.hosts["a"]) as line,
+        quorate.connect(line.address, **PATIENT) as client,
+    ):
+        events = await tell_backlog(client)
+        await until(lambda: kept_count(client) == 4)
+        await line.drop_connections()
+        await until(lambda: len(cluster.hosts["a"].agents.dead_letters()) == 4)
+        letters = await client.agents.dead_letters()
+        assert [letter.args[0] for letter in letters] == ["slow", 0, 1, 2]
+        assert all(letter.why.startswith("the outcome is unknown") for letter in letters)
+        signs["go on"].set()
+        await events.ping()
+        assert started == ["handled", "slow", 0, 1, 2], "only a retry may repeat a tell"
+        await letters[-1].retry()
+        await until(lambda: started.count(2) == 2 and not client.agents._calls._tell_bytes)
+
+
+@pytest.mark.parametrize("ends_in_time", [False, True])
+@scenario
+async def test_a_graceful_stop_of_the_clients_host_makes_no_dead_letter(ends_in_time):
+    async with events_on_last(3) as cluster:
+        address = cluster.hosts["a"].admin_address
+        async with quorate.connect(address, **PATIENT) as client:
+            events = await tell_backlog(client)
+            stopping = asyncio.create_task(cluster.stop_host("a"))
+            await until(lambda: client.statistics()["host"] not in ("a", None))
+            if not ends_in_time:
+                await stopping
+            signs["go on"].set()
+            await stopping
+            await events.ping()
+            await until(lambda: not client.agents._calls._tell_bytes)
+            assert started == ["handled", "slow", 0, 1, 2]
+            assert await client.agents.dead_letters() == []
+
+
+@scenario
+async def test_closing_a_client_does_not_wait_for_the_methods_of_its_tells():
+    async with events_on_last(1) as cluster:
+        host = cluster.hosts["a"]
+        async with quorate.connect(host.admin_address, **PATIENT) as client:
+            await tell_backlog(client)
+        signs["go on"].set()
+        await until(lambda: len(started) == 5)
+        assert not host.agents.dead_letters()
+
+
+@scenario
+async def test_a_client_of_the_previous_release_gets_no_report(monkeypatch):
+    monkeypatch.setattr(dial, "VERSION", "0.5.0")
+    reports = []
+    monkeypatch.setattr(dial.Connection, "end_tells", lambda _, ids, *__: reports.extend(ids))
+    async with (
+        events_on_last(1) as cluster,
+        quorate.connect(cluster.hosts["a"].admin_address, **PATIENT) as client,
+    ):
+        signs["go on"].set()
+        events = await tell_backlog(client)
+        await events.ping()
+        await events.ping()
+        assert not reports and not client.agents._calls._tell_bytes
+
+
+@scenario
+async def test_the_sync_api_keeps_its_tells_too():
+    def tell_and_wait(address):
+        with quorate.sync.connect(address, **PATIENT) as client:
+            client.agents.get("events").tell.record("slow")
+            while not (letters := client.agents.dead_letters()):
+                pass
+            return [letter.args for letter in letters]
+
+    async with events_on_last(1) as cluster, Line(cluster.hosts["a"]) as line:
+        letters = asyncio.create_task(asyncio.to_thread(tell_and_wait, line.address))
+        await until(lambda: started)
+        await line.drop_connections()
+        assert await letters == [("slow",)]
+        signs["go on"].set()
