@@ -356,7 +356,8 @@ class Agents(PublicApi):
             Whether the agent existed.
 
         Raises:
-            UsageError: An argument is invalid.
+            UsageError: An argument is invalid, or the running turn has yet to commit a tell to
+                this agent.
             Unavailable: The cluster did not answer in time.
         """
         return await self._service.stop(

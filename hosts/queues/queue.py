@@ -201,9 +201,9 @@ class Queue[V = Any]:
                 queue's `key_limit` limits how many jobs of one key run at once.
             expires: Seconds from now within which a worker must start the job. Otherwise it fails.
             delivery: By default, a job put in an agent's strong turn is enqueued if the turn
-                commits. `"exactly_once"` makes it part of any turn's commit,
-                and it cannot be awaited before that. `"at_most_once"` enqueues it now. By default,
-                a handler or a run puts the job once, however often it is retried or replayed.
+                commits, so the turn cannot await it. `"exactly_once"` makes it part of any turn's
+                commit. `"at_most_once"` enqueues it now. By default, a handler or a run puts the
+                job once, however often it is retried or replayed.
             **change: `timeout` in seconds, `request_id` and `retry`. The request ID becomes the
                 job's ID. While that job is kept, repeating the `put` creates no new one.
 

@@ -53,7 +53,7 @@ class Acknowledgements:
         self.unfinished.discard(tell.id)
         self._envelopes.add(
             self._origin,
-            [wire.UNHANDLED, tell.id, writable(why[: wire.TEXT_CHARS_MAX])],
+            [wire.UNHANDLED, tell.id, target, tell.method, writable(why[: wire.TEXT_CHARS_MAX])],
             lambda: self._dead_letters.add_lost(target, tell, why, cause),
         )
 

@@ -48,7 +48,7 @@ from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.agents.model import envelope as wire
 from quorate.hosts.agents.model.lifecycle import BINDING
-from quorate.hosts.agents.model.message import FENCE, HELD, PATIENT, TELL_KEPT_S, Sender
+from quorate.hosts.agents.model.message import FENCE, HELD, PATIENT, TELL_KEPT_S, Message, Sender
 from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.state.deduplication import ReleaseAt, on_release, release_name
 
@@ -451,16 +451,24 @@ class Calls:
     def on_returned(self, peer: str, host: str, epoch: int, tell: wire.MessageEnvelope) -> None:
         """Reroute a tell that a host returned unhandled."""
         self._counts["moved"] += 1
-        if tell.kind == wire.TELL:
+        if tell.kind == wire.TELL or not self.router.has_sent(tell.id):
             message = OutgoingMessage(self, tell.target, "tell", tell.method, None)
             message.id = tell.id
             message.body = tell.body
         elif (message := self.kept.take(tell.id)) is None:
             return  # it is a dead letter already
         message.options = tell.options
+        message.known = None  # it must not start an agent whose stop has overtaken it
         message.sender = Sender(self._host_id, tell.sender_name, tell.sender_epoch)
         message.deadline = self.now() + tell.left_ms / 1000
         self._reroute(peer, message, host, epoch)
+
+    def on_unhandled(self, id_: int, target: str, method: str, why: str) -> None:
+        """Make a dead letter of a kept tell that its agent's host could not finish."""
+        if self.router.has_sent(id_):
+            self.kept.give_up(id_, why)
+        else:  # an earlier process of this host kept its arguments
+            self._on_dead(target, Message("tell", method, None, self._program), why)
 
     def _reroute(self, peer: str, message: OutgoingMessage, host: str, epoch: int) -> None:
         """Send a returned message again, unless its sender was replaced other than by a move."""

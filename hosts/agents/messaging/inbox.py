@@ -166,7 +166,7 @@ class Inbox:
         elif kind == wire.MISSING:
             calls.kept.on_missing(peer, *fields)
         elif kind == wire.UNHANDLED:
-            calls.kept.on_refused(*fields)
+            calls.on_unhandled(*fields)
         else:
             self.on_cancel(envelope)
 

@@ -90,6 +90,7 @@ class KeptTells:
                 retry_after=FULL_RETRY_AFTER_S,
             )
         tell.keeper = self
+        tell.kept_known = tell.known
         tell.kept_body = tell.body
 
     # --- on other hosts ---------------------------------------------------------------------------
@@ -124,8 +125,8 @@ class KeptTells:
             if (tell := self.take(id_)) is not None:
                 tell.end(True, None)
 
-    def on_refused(self, id_: int, why: str) -> None:
-        """Give up a tell that its agent's host could not finish."""
+    def give_up(self, id_: int, why: str) -> None:
+        """Make a dead letter of a tell that is on another host, unless it is one already."""
         if (tell := self.take(id_)) is not None:
             self.on_unhandled(tell.target, tell, why, "")
 
@@ -135,7 +136,7 @@ class KeptTells:
             tell = self.sent.get(id_)
             if tell is not None and tell.was_inquired and tell.peer == peer:
                 why = f"host {peer!r} has no record of it, after a restart or a broken connection"
-                self.on_refused(id_, f"{UNKNOWN_OUTCOME}: {why}")
+                self.give_up(id_, f"{UNKNOWN_OUTCOME}: {why}")
 
     def _check(self) -> None:
         """Inquire about the tells that take long, and give up those whose host is lost."""
@@ -154,7 +155,7 @@ class KeptTells:
             elif self._is_lost(peer, now - self._down_since[peer]):
                 why = f"{UNKNOWN_OUTCOME}: host {peer!r} was lost before it acknowledged the tell"
                 for tell in tells:
-                    self.on_refused(tell.id, why)
+                    self.give_up(tell.id, why)
         self._timer = NO_TIMER
         if self.sent:
             pause_s = max(CHECK_S, CHECK_PER_TELL_S * len(self.sent))
@@ -185,7 +186,7 @@ class KeptTells:
         body = tell.kept_body or wire.encode_call(tell.args, {}, tell.method)
         given = tell.options or {}
         options = {name: value for name, value in given.items() if name not in OF_ONE_ATTEMPT}
-        again = UnhandledTell(tell.sender.name, target, tell.method, body, options, tell.known)
+        again = UnhandledTell(tell.sender.name, target, tell.method, body, options, tell.kept_known)
         letter = self._dead_letters.report(target, tell, why, cause)
         self._dead_letters.keep(letter, body, partial(self._resend, again))
         tell.fail(QuorateError(why))

@@ -67,6 +67,7 @@ class OutgoingMessage(Message):
         "inquire_at",
         "is_queued_tell",
         "kept_body",
+        "kept_known",
         "known",
         "peer",
         "route",
@@ -81,6 +82,7 @@ class OutgoingMessage(Message):
     # Only `KeptTells` sets these, so that an ask does not pay for them.
     kept_body: bytes | None
     """The encoded arguments, which outlast the start of the turn. None if `args` has them."""
+    kept_known: ProxyTypeInfo | None
     inquire_at: float
     was_inquired: bool
 

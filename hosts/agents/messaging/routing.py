@@ -93,7 +93,7 @@ class MessageRouter(TaskOwner):
         self._kept = kept
         self._host_id = context.host_id
         self._program = Sender(context.host_id)
-        self.last_id = context.group.rng.getrandbits(30) << wire.RUN_SHIFT
+        self._first_id = self.last_id = context.group.rng.getrandbits(30) << wire.RUN_SHIFT
         self.process = self._host_id, self.last_id >> wire.RUN_SHIFT
         """This sender's key in `Activation.heard`. Local messages update it too, because an earlier
         message can still return from a paused host after its agent has moved here.
@@ -109,6 +109,10 @@ class MessageRouter(TaskOwner):
         self._closing: dict[str, int] = {}
         """Host that is about to close its links -> the highest epoch that it may have had."""
         self._counts = dict.fromkeys(("local", "remote", "held", "flushes"), 0)
+
+    def has_sent(self, id_: int) -> bool:
+        """Return whether a message number is from this process, and not from before a restart."""
+        return self._first_id < id_ <= self.last_id
 
     def dispatch(self, target: str, message: Message) -> None:
         """Send a message along its route, or hold it until its destination is known."""

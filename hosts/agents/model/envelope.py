@@ -12,7 +12,7 @@ values are embedded as bytes, so they are encoded and decoded only once.
     FORWARD    [kind, origin, hops, envelope]
     TERMS      [kind, id, timeout_ms, stops]         CANCEL    [kind, id, target, origin, hops, why]
     PIECE      [kind, id, number, body]              READ      [kind, id, number]
-    ENDED, INQUIRY, MISSING  [kind, ids]             UNHANDLED [kind, id, why]
+    ENDED, INQUIRY, MISSING  [kind, ids]             UNHANDLED [kind, id, target, method, why]
 """
 
 from collections.abc import Callable
@@ -148,7 +148,7 @@ _SHAPES: Final[dict[int, tuple[type | tuple[type, ...], ...]]] = {
     CANCEL: (int, int, str, str, int, str),
     PIECE: (int, int, int, bytes),
     READ: (int, int, int),
-    UNHANDLED: (int, int, str),
+    UNHANDLED: (int, int, str, str, str),
 }
 _SHAPES[TELL] = _SHAPES[KEPT_TELL] = _SHAPES[ASK]
 _SHAPES[ENDED] = _SHAPES[INQUIRY] = _SHAPES[MISSING] = (int, list)

@@ -43,6 +43,29 @@ class Desk(quorate.Agent):
     async def act(self):
         return await script[-1](self, self.agents.get(Log, "log"))
 
+    async def on_reminder(self, id, data):
+        await self.act()
+
+    @quorate.durable
+    async def act_in_step(self):
+        await quorate.step("act", self.act)
+
+    @quorate.durable
+    async def act_in_large_step(self):
+        await quorate.step("act", self.act_at_length, timeout=10, retry=2)
+
+    async def act_at_length(self):
+        await self.act()
+        return bytes(2 << 20)  # it is uploaded between the return and the commit
+
+    async def act_later(self, how):
+        if how == "stored tell":
+            self.me.tell.act()
+        elif how == "timer":
+            self.timer(self.act, after=0)
+        elif how == "reminder":
+            await self.remind("act", after=0)
+
     async def visit(self):
         await self.state.put("visits", await self.visits() + 1)
 
@@ -299,6 +322,29 @@ async def test_no_message_of_a_task_passes_the_tells_of_a_turn_that_has_returned
             await asyncio.gather(desk.visit(), desk.act(), desk.visit())
             await pause(1)
         assert seen == ["opened", "closed"] * 2 * len(LATER)
+
+
+@pytest.mark.parametrize("how", ["stored tell", "timer", "reminder", "step", "large step", "job"])
+async def test_no_message_passes_the_tells_of_any_kind_of_turn(how):
+    async def act(desk, log):
+        log.tell.note("opened")
+        desk.tickets.put_nowait(LATER["tell"])
+
+    async def handle(_):
+        await desk.act()
+
+    async with desk_on(3) as (host, desk):
+        await run_turn(desk, start_closer)
+        script[:] = [act]
+        if how == "job":
+            tasks.append(asyncio.create_task(host.queue("jobs").work(handle)))
+            await host.queue("jobs").put(0)
+        elif "step" in how:
+            await (desk.act_in_step() if how == "step" else desk.act_in_large_step())
+        else:
+            await desk.act_later(how)
+        await pause(2)
+        assert seen == ["opened", "closed"]
 
 
 @pytest.mark.parametrize("cls", [Desk, SharingDesk])

@@ -203,6 +203,42 @@ async def test_the_sender_keeps_the_tells_of_a_stopped_agent_with_their_argument
         assert started == ["running", "waiting"]
 
 
+@pytest.mark.parametrize("ending", ["stop", "return"])
+async def test_a_sender_that_has_restarted_still_takes_its_tells_back(ending):
+    async with events_on(3) as (cluster, _, events):
+        events.tell.note("running", 15)
+        events.tell.note("waiting")
+        await pause(0.1)
+        await restart(cluster, "a")
+        await pause(1)
+        if ending == "stop":
+            await cluster.hosts["a"].agents.stop("events")
+        else:
+            activations = cluster.hosts["b"].runtime.agents.parts.activations
+            activations.lose(activations.live["events"])
+        await pause(2)
+        assert started == ["running", "waiting"][: 1 if ending == "stop" else 2]
+        assert len(all_letters(cluster)) == (2 if ending == "stop" else 1)
+
+
+async def test_a_tell_that_a_stop_has_overtaken_starts_its_agent_only_if_it_is_retried(monkeypatch):
+    take = Inbox._take
+
+    def delay(inbox, *fields):
+        inbox._context.loop.call_later(1, take, inbox, *fields)
+
+    async with events_on(3) as (_, host, _):
+        monkeypatch.setattr(Inbox, "_take", delay)
+        host.agents.get(Events, "events").tell.note("late")
+        await host.agents.stop("events")
+        await pause(5)
+        (letter,) = host.agents.dead_letters()
+        assert not started and not await host.agents.list()
+        await letter.retry()
+        await pause(5)
+        assert started == ["late"]
+
+
 async def test_a_tell_to_an_unnamed_agent_that_has_ended_becomes_a_dead_letter():
     async def use_briefly(agents):
         helper = await agents.spawn(Events)
