@@ -31,7 +31,7 @@ from quorate.hosts.agents.model.durable import answer_methods, request_id
 from quorate.hosts.agents.model.envelope import UNDO_WAITS, error_parts, shortened_trace, writable
 from quorate.hosts.agents.model.log_context import working
 from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt
-from quorate.hosts.agents.model.turn import current_turn
+from quorate.hosts.agents.model.turn import RETURNED, current_turn
 from quorate.hosts.agents.state.reads import current_reads, out_of_reach
 from quorate.hosts.runs.call_scopes import StepScope, current_step
 from quorate.hosts.runs.children import Children
@@ -411,6 +411,8 @@ class StepRunner:
             try:
                 value = job.result = await work
                 job.has_returned = stop is not None
+                if stop is None and (turn := current_turn.get()) and not turn.closed:
+                    turn.advance(RETURNED)  # from now on, no message may pass its tells
             finally:
                 job.stop = None
                 end_background(token)

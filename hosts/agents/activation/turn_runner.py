@@ -333,7 +333,8 @@ async def run_method(
             flood.on_returned(method.name, activation.host.now() - turn.started_at)
     if turn.stopped is not None:  # the method ignored the cancellation
         raise turn.stopped
-    turn.advance(RETURNED)
+    if turn.phase is not RETURNED:  # a step reports its return before it encodes its result
+        turn.advance(RETURNED)
 
     # A remote result is encoded for the reply, but that is too late to roll the turn back.
     is_checked = message.origin is None or turn.buffer is not None
