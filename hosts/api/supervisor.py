@@ -8,6 +8,7 @@ because it fails over with its state.
 
 from collections.abc import Mapping
 from contextlib import suppress
+from contextvars import Context
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, NamedTuple, Unpack
 
@@ -174,11 +175,14 @@ class Keeper(Agent):
                 if 0 < due_ms - now_ms < CHECK_SOON_MAX_S * 1000:
                     self.timer(self._check_children, after=(due_ms - now_ms + DUE_MARGIN_MS) / 1000)
         if has_counted:  # the restart follows in the next turn, when the count is committed
-            # This turn may still fail, so the delay and the single timer prevent a busy loop.
-            if self._next_check is not None:
-                self._next_check.cancel()
-            self._next_check = self.timer(self._check_children, after=NEXT_CHECK_S)
+            Context().run(self._check_soon)  # outside the turn, whose failure would undo it
         return None
+
+    def _check_soon(self) -> None:
+        """Plan a check. The delay and the single timer prevent a busy loop of failing turns."""
+        if self._next_check is not None:
+            self._next_check.cancel()
+        self._next_check = self.timer(self._check_children, after=NEXT_CHECK_S)
 
     def _is_alive(self, name: str, life: int) -> bool:
         record = self._mine(name)

@@ -135,6 +135,6 @@ async def test_an_at_most_once_dead_letter_cannot_be_retried(
     harness: AgentCluster,
 ) -> None:
     with pytest.raises(UsageError, match="was sent at most once"):
-        harness.hosts[0].agents.get("nobody:1").tell.take("hello")
+        harness.hosts[0].agents.get("nobody:1").options(delivery="at_most_once").tell.take("hello")
         await until(lambda: harness.hosts[0].agents.dead_letters("nobody:1"))
         await harness.hosts[0].agents.dead_letters("nobody:1")[0].retry()

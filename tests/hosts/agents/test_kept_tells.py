@@ -270,6 +270,7 @@ async def test_a_sender_that_keeps_too_much_refuses_tells_until_some_are_handled
 @SIZES
 async def test_slow_tells_and_bursts_make_no_dead_letter_and_no_commit(size):
     async with events_on(size) as (cluster, host, events):
+        await events.numbers()
         activation = cluster.hosts[host.agents.look("events").host].runtime.agents.live["events"]
         commits = activation.commits
         events.tell.poll(100)

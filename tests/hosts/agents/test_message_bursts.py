@@ -87,7 +87,7 @@ async def test_a_capacity_that_the_class_sets_holds_and_the_loss_is_reported(cap
             recorder.tell.add(number)
         await sleep(11)
         assert caplog.text.count("was lost or failed") == 6
-        assert "host b, 6 tells were lost" in (await cluster.hosts["a"].health()).text
+        assert "host a, 6 tells were lost" in (await cluster.hosts["a"].health()).text
 
 
 async def test_the_limit_in_bytes_refuses_tells_until_asks_are_withdrawn(monkeypatch):

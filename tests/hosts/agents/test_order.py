@@ -424,7 +424,7 @@ BUGS = {
         lambda patch: test_on_down_follows_the_last_messages_of_an_agent(patch, 3, "at_most_once"),
     ),
     "a task passes the outbox": (
-        (Outbox, "is_open", lambda self, turn: turn.commit_ahead is None),
+        (Outbox, "is_open", lambda self, turn, _: turn.commit_ahead is None),
         lambda _: test_a_task_stays_behind_the_held_messages_of_its_agent("at_most_once"),
     ),
 }

@@ -10,7 +10,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.cluster import run as run_for_hours
 from quorate.hosts.agents.messaging.streams import WINDOW_PIECES, StreamWriter
 from quorate.hosts.agents.model import failed_agents
-from quorate.hosts.agents.state.buffer import TurnBuffer
+from quorate.hosts.agents.model.turn import Turn
 from quorate.hosts.runs.rows import RunRow
 from tests.async_tests import run_test
 from tests.hosts.runs.hosts import one_on_b, pause
@@ -260,7 +260,7 @@ async def test_only_a_reader_that_misses_items_discards_writes(usage_log, method
             {"is_replaced": True},
         ),
         (
-            (TurnBuffer, "has_writes", False),
+            (Turn, "take_back", lambda _: None),
             test_an_error_after_a_stop_warns_that_the_agent_stays,
             {"writes": True, "raises": True},
         ),

@@ -64,9 +64,10 @@ async def test_on_stop_times_out(host, /):
     assert any("on_stop raised TimeoutError" in one for one in host.runtime.stores.problems)
 
 
-async def test_a_cancelled_turn_still_stops_its_agent(host, /):
+async def test_a_cancelled_turn_does_not_stop_its_agent(host, /):
     agent = await host.agents.start(FailsToStop, "one")
     with pytest.raises(quorate.AgentError, match="CancelledError"):
         await agent.quit()
     await pause(1)
-    assert len(STOPS) == 1
+    await agent.activate()
+    assert not STOPS
