@@ -485,7 +485,7 @@ class Activation:
             warn_once(
                 ("stop before an error", self.cls.kind),
                 f"agent {self.name!r}: a turn failed after self.stop(), so the agent keeps "
-                "running; to stop it, return instead of raising",
+                "running; it stops only after a turn that returns and commits",
             )
 
         self.stop_reason = reason

@@ -124,7 +124,7 @@ class Timers:
             warn_once(
                 ("timer before an error", activation.cls.kind),
                 f"agent {activation.name!r}: a turn failed after self.timer(), so that timer was "
-                "cancelled; to keep it, return instead of raising, or set it in on_activate",
+                "cancelled; only a turn that returns and commits keeps its timers",
             )
 
     def cancel(self, timer: Timer) -> None:
