@@ -20,6 +20,7 @@ from quorate.chaos.selftest.subjects.order.workload import (
 )
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.options import Options
+from quorate.chaos.virtual.run import ANSWERED_MIN_CALLS
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
 from quorate.core.system.tasks import retrieve_error
@@ -42,6 +43,7 @@ class OrderSubject(Subject):
         shares = self._rng.choice((None, True))
         self._class = type("Party", (Party,), {"senders": self._senders, "share_commits": shares})
         self._round_probability = ROUND_PROBABILITY[options.subjects[0]]
+        self._is_calm = False
 
     def changes(self) -> tuple[Change, ...]:
         return probes(self._checker)
@@ -57,6 +59,8 @@ class OrderSubject(Subject):
 
     def look(self) -> None:
         callers = [machine for machine in self.world.serving() if machine.takes_calls]
+        if self._is_calm and not self._lacks_messages():
+            self._round_probability = 0.0
         if callers and self._rng.random() < self._round_probability:
             machine = self._rng.choice(callers)
             machine.open_calls += 1
@@ -91,9 +95,15 @@ class OrderSubject(Subject):
         machine.open_calls -= 1
 
     def calm(self) -> None:
-        self._round_probability = 0.0
+        self._is_calm = True
+
+    def _lacks_messages(self) -> bool:
+        """Return whether the faults have let too few messages be sent for a verdict."""
+        return self.options.subjects == (ORDER,) and len(self._checker.sent) < ANSWERED_MIN_CALLS
 
     def missing(self) -> str:
+        if self._lacks_messages():
+            return "too few messages were sent"
         for message in self._checker.pending:
             if self._checker.is_strict and not message.is_stale:
                 return f"{message} was not handled"
