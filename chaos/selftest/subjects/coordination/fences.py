@@ -75,6 +75,8 @@ class FencesSubject(RepeatedCallSubject):
         self._tokens: dict[str, list[int]] = {lock: [] for lock in LOCKS}
         self._writes: dict[str, Write] = {}
         self._refused: set[str] = set()
+        self._may_stay: set[str] = set()
+        """The writes of turns whose refused commit had only the result of their request ID."""
         self._late: set[str] = set()
         self._revoked: set[int] = set()
         self._finished: set[int] = set()
@@ -156,6 +158,8 @@ class FencesSubject(RepeatedCallSubject):
         except QuorateError as error:
             if isinstance(error, LockLost) and error.outcome == "not_applied":
                 self._refused.add(key)
+                if write.kind == "turn's put" and options["retry"]:
+                    self._may_stay.add(key)
 
     def _revisions(self) -> dict[str, int]:
         """Return the revision of each write that was applied."""
@@ -183,7 +187,7 @@ class FencesSubject(RepeatedCallSubject):
                 is_fenced = key not in self._late and not is_released
             if is_fenced and any(write.token < t <= revision for t in self._tokens[write.lock]):
                 findings.append(f"{write} of a lost lock was applied at revision {revision}")
-            if key in self._refused:
+            if key in self._refused and key not in self._may_stay:
                 findings.append(f"{write} raised LockLost, but was applied")
         for key in sorted(self._refused):
             grant = self._grants.get(self._writes[key].token)
