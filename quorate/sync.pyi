@@ -47,7 +47,6 @@ from quorate.core.group.watch import Event
 from quorate.core.machine.commands import Policy
 from quorate.core.raft.members import Member
 from quorate.hosts.agents.directory.directory import Location
-from quorate.hosts.agents.model.doubt_records import RetryDelivery
 from quorate.hosts.agents.model.hooks import AgentHooks, Delivery
 from quorate.hosts.agents.model.topic_messages import Message
 from quorate.hosts.api.agents import Start
@@ -65,6 +64,7 @@ from quorate.hosts.runs.watch import Progress
 from quorate.hosts.settings.config import Settings
 from quorate.hosts.settings.keywords import CacheKeywords, HostSettings
 from quorate.hosts.topics.dead_letters import FailedMessage
+from quorate.hosts.workers.doubt_records import RetryDelivery
 
 class _Stream[T](Iterator[T], Protocol):
     def next(self, timeout: float | None = None) -> T: ...

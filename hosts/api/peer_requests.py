@@ -25,8 +25,8 @@ from quorate.core.values import codec
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.agents.health.latency_targets import LatencyTargets
 from quorate.hosts.agents.model.lifecycle import Status
-from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.user_code.failures import as_agent_error
+from quorate.hosts.workers.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord

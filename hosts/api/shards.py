@@ -37,8 +37,8 @@ from quorate.core.system.fence import Grant, add_grant
 from quorate.core.system.tasks import cancel_and_wait, end_tasks, resolve, start_task
 from quorate.core.values import codec
 from quorate.core.values.typed.type_hints import call_signature
-from quorate.hosts.agents.model.departure import CLEAN_UP_S
 from quorate.hosts.user_code.call_user_code import call_to_end
+from quorate.hosts.workers.departure import CLEAN_UP_S
 
 if TYPE_CHECKING:
     from quorate.hosts.queues.workers import Workers

@@ -53,7 +53,6 @@ from quorate.core.system.tasks import (
     time_limit,
 )
 from quorate.core.values.typed import UNTYPED
-from quorate.hosts.agents.model.departure import Phase
 from quorate.hosts.api.agent import Agent
 from quorate.hosts.api.agents import Agents
 from quorate.hosts.api.client import Client
@@ -81,6 +80,7 @@ from quorate.hosts.settings.default_timeouts import REMOVE_TIMEOUT_S
 from quorate.hosts.settings.interpreter import tune_interpreter
 from quorate.hosts.settings.keywords import CacheKeywords, HostSettings
 from quorate.hosts.settings.value_checks import check_placeholder, checked_path
+from quorate.hosts.workers.departure import Phase
 lazy from quorate.hosts.node.backup.create import back_up
 lazy from quorate.hosts.node.backup.info import BackupInfo
 

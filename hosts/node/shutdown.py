@@ -1,4 +1,4 @@
-"""Takes a host through the phases of a graceful stop, which `model/departure.py` defines.
+"""Takes a host through the phases of a graceful stop, which `workers/departure.py` defines.
 
 Each wait ends at its own limit or at the end of its phase, whichever comes first.
 """
@@ -10,10 +10,10 @@ from typing import Final
 
 from quorate.core.errors import QuorateError
 from quorate.core.system.tasks import start_task
-from quorate.hosts.agents.model.departure import Phase
 from quorate.hosts.node.membership.members import TRANSFER
 from quorate.hosts.node.runtime.runtime import Runtime
 from quorate.hosts.node.runtime.stop_signals import on_stop_signal
+from quorate.hosts.workers.departure import Phase
 
 REQUEST_S: Final = 1.0
 """The time limit of each request to the other hosts during the handover."""

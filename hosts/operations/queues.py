@@ -36,7 +36,6 @@ from quorate.hosts.operations.formatting import agent_tables, tables
 from quorate.hosts.operations.idempotency import unless_finished
 from quorate.hosts.operations.operation import Argument, ClientCall, Command, Operation
 from quorate.hosts.operations.pagination import Page, cursor, first_of
-lazy from quorate.hosts.agents.model.doubt_records import choose_delivery
 lazy from quorate.hosts.queues.job import existed_before_put, revision_of, unloaded_value
 lazy from quorate.hosts.queues.queue import (
     declare_for_http,
@@ -45,6 +44,7 @@ lazy from quorate.hosts.queues.queue import (
     retry_failed_for_http,
     take_for_http,
 )
+lazy from quorate.hosts.workers.doubt_records import choose_delivery
 
 if TYPE_CHECKING:
     from quorate.hosts.queues import job as handles

@@ -28,8 +28,6 @@ from quorate.core.telemetry.error_logging import Cause
 from quorate.core.values import typed
 from quorate.core.values.typed.details import plain_value
 from quorate.core.values.typed.type_hints import call_signature, function_hints
-from quorate.hosts.agents.model.departure import CLEAN_UP_S
-from quorate.hosts.agents.model.doubt_records import DOUBTS
 from quorate.hosts.agents.model.durable import request_id
 from quorate.hosts.agents.model.retried_attempt import RetriedAttempt
 from quorate.hosts.queues import checks
@@ -41,6 +39,8 @@ from quorate.hosts.user_code.call_user_code import abandoned_threads, call_funct
 from quorate.hosts.user_code.failures import failure_text
 from quorate.hosts.user_code.remote_errors import class_name
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
+from quorate.hosts.workers.departure import CLEAN_UP_S
+from quorate.hosts.workers.doubt_records import DOUBTS
 
 log = logging.getLogger("quorate.queues")
 

@@ -13,10 +13,10 @@ from quorate.core.system.fence import write_in_flight
 from quorate.core.values import codec, typed
 from quorate.core.values.typed.details import plain_value
 from quorate.core.values.value_checks import zero_if_passed
-from quorate.hosts.agents.model.doubt_records import RetryDelivery, choose_delivery
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, describe_large, encoded
+from quorate.hosts.workers.doubt_records import RetryDelivery, choose_delivery
 lazy from quorate.core.group.transport import GroupTransport
 lazy from quorate.core.machine.jobs.job_rows import Verb
 lazy from quorate.hosts.queues.job_service import Jobs

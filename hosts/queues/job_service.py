@@ -36,7 +36,6 @@ from quorate.core.machine.jobs.queue import Waiter
 from quorate.core.machine.large_values import is_reference
 from quorate.core.system.clock import countdown
 from quorate.core.telemetry.error_logging import RepeatFilter
-from quorate.hosts.agents.model.doubt_records import DOUBTS
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.queues.waits import Waits
@@ -52,6 +51,7 @@ from quorate.hosts.queues.worker_messages import (
 from quorate.hosts.queues.workers import Workers
 from quorate.hosts.queues.writes import Writes, read_job, size_of_job
 from quorate.hosts.user_code.value_validation import check_size
+from quorate.hosts.workers.doubt_records import DOUBTS
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group

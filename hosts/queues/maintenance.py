@@ -11,10 +11,10 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.machine.jobs.job_rows import JobRow
-from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.worker_messages import CALL_S
 from quorate.hosts.queues.writes import Running, Writes
+from quorate.hosts.workers.leader_task import LeaderTask
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -32,7 +32,7 @@ class Maintenance(LeaderTask):
     """Maintains all queues while this host is the leader."""
 
     def __init__(self, context: AgentContext, jobs: Jobs) -> None:
-        super().__init__(context, "queue maintenance")
+        super().__init__(context.group, "queue maintenance")
         self._writes = jobs.writes
         self._takes = TakeExpiry(self._group, jobs.writes)
 

@@ -24,7 +24,6 @@ from quorate.core.system.tasks import start_task
 from quorate.core.values import codec
 from quorate.hosts.agents.activation.activation import activation_of, strong_turn
 from quorate.hosts.agents.messaging.options import DELIVERIES
-from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.agents.model.repeated_attempts import (
     Recipient,
     idempotent_attempt,
@@ -38,6 +37,7 @@ from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, View, encode_options
 from quorate.hosts.queues.writes import position_of, read_job, size_of_job
 from quorate.hosts.runs.call_scopes import BodyScope, content_of, current_scope
+from quorate.hosts.workers.leader_task import LeaderTask
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.model.context import AgentContext
@@ -170,7 +170,8 @@ class JobOutbox(LeaderTask):
     namespaces = (OUTBOX,)
 
     def __init__(self, context: AgentContext, jobs: Jobs) -> None:
-        super().__init__(context, "the outbox of jobs")
+        super().__init__(context.group, "the outbox of jobs")
+        self._loop = context.loop
         self.jobs = jobs
         self._number = 0
         self._due: dict[str, None] = {}
@@ -260,7 +261,7 @@ class JobOutbox(LeaderTask):
         self._due[queue] = None
         if not self._stopped and (self._sending is None or self._sending.done()):
             self._sending = start_task(
-                self._context.loop,
+                self._loop,
                 self._send_due(),
                 name="enqueue the jobs of turns",
                 context=Context(),

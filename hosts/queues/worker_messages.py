@@ -7,8 +7,8 @@ from quorate.core.errors import UsageError
 from quorate.core.machine.jobs.job_commands import BYTES_MAX, JOBS_MAX, Options, Take, check_carried
 from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.values import codec
-from quorate.hosts.agents.model.doubt_records import WorkId
 from quorate.hosts.queues import checks
+from quorate.hosts.workers.doubt_records import WorkId
 
 CALL_S: Final = 5.0
 """The timeout of one attempt of a request that has no deadline."""

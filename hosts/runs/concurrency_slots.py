@@ -11,10 +11,10 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.machine.watches import changed_keys
-from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.agents.model.transactions import transact
 from quorate.hosts.runs import concurrency_keys
 from quorate.hosts.runs.rows import RUNS, page_of
+from quorate.hosts.workers.leader_task import LeaderTask
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.model.context import AgentContext
@@ -29,7 +29,7 @@ class Admissions(LeaderTask):
     """The leader task that starts the runs which wait for a slot."""
 
     def __init__(self, context: AgentContext) -> None:
-        super().__init__(context, "admit runs")
+        super().__init__(context.group, "admit runs")
         self._changed: OrderedDict[str, OrderedDict[str, None]] = OrderedDict()
         """The keys to look at, in turn, each with its runs that may have ended."""
         self._term = 0

@@ -11,7 +11,6 @@ from quorate.core.machine import commands
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.values import codec
 from quorate.hosts.agents.model.envelope import error_parts
-from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.agents.model.transactions import propose_or_raise, same_revision, still_absent
 from quorate.hosts.runs.child_links import (
     cancellation,
@@ -37,6 +36,7 @@ from quorate.hosts.runs.rows import (
     stored_run,
 )
 from quorate.hosts.user_code.value_validation import RUN_ARGUMENTS
+from quorate.hosts.workers.leader_task import LeaderTask
 
 if TYPE_CHECKING:
     from quorate.core.machine.commands import Command
@@ -200,7 +200,7 @@ class RunCollector(RunCleanup):
     """The leader task that deletes expired runs."""
 
     def __init__(self, context: AgentContext) -> None:
-        super().__init__(context, "collect runs")
+        super().__init__(context.group, "collect runs")
 
     async def _round(self) -> None:
         start = ""
@@ -290,7 +290,7 @@ class OrphanedRuns(RunCleanup):
     """The leader task that cleans up open runs."""
 
     def __init__(self, context: AgentContext) -> None:
-        super().__init__(context, "orphaned runs")
+        super().__init__(context.group, "orphaned runs")
         self._term = -1
         """The term in which all agents with open runs were looked at."""
         self._suspects: dict[str, None] = {}

@@ -5,7 +5,6 @@ from typing import Any, Unpack
 
 from quorate.core.calls.caller import Resource, recorded
 from quorate.core.group.idempotency import WriteKeywords
-from quorate.hosts.agents.model.doubt_records import RetryDelivery, choose_delivery
 from quorate.hosts.runs.result_metadata import read_result
 from quorate.hosts.runs.retention import next_erasures
 from quorate.hosts.runs.rows import check_channel, check_name
@@ -13,6 +12,7 @@ from quorate.hosts.runs.run_handle_service import RunHandleService
 from quorate.hosts.runs.timeline import PAGE_ENTRIES_MAX, check_page
 from quorate.hosts.runs.watch import RunPieces, RunWatch
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
+from quorate.hosts.workers.doubt_records import RetryDelivery, choose_delivery
 
 
 class Run[R](Awaitable[R]):

@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.coordination.kv import KV
-from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.runs.rows import RUNS, read_run
+from quorate.hosts.workers.leader_task import LeaderTask
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -36,7 +36,7 @@ class RunPurger(LeaderTask):
     namespaces = (PRIVATE,)
 
     def __init__(self, context: AgentContext, runs: Runs) -> None:
-        super().__init__(context, "private runs")
+        super().__init__(context.group, "private runs")
         self._runs = runs
         self._term = -1
         """The term in which all rows were looked at."""

@@ -18,7 +18,6 @@ from quorate.core.errors import NotFound, Refused, Timeout, UsageError
 from quorate.core.machine import commands
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.values import codec
-from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.agents.model.transactions import same_revision, still_absent, transact
 from quorate.hosts.runs import concurrency_keys, cron
@@ -34,6 +33,7 @@ from quorate.hosts.runs.rows import (
 )
 from quorate.hosts.runs.schedule_times import ScheduleRow
 from quorate.hosts.user_code.value_validation import check_id
+from quorate.hosts.workers.leader_task import LeaderTask
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -131,7 +131,7 @@ class Schedules(LeaderTask):
     namespaces = (DUE,)
 
     def __init__(self, context: AgentContext) -> None:
-        super().__init__(context, "schedules")
+        super().__init__(context.group, "schedules")
         self._reviewed_offset_ms: int | None = None
         self._review_from: str | None = None
         """The name at which the review of all schedules continues; None if it is complete."""

@@ -14,9 +14,9 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
 from quorate.hosts.agents.activation.activation import Activation, activation_of
-from quorate.hosts.agents.model.departure import Departure, Phase
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.runs.rows import stored_run
+from quorate.hosts.workers.departure import Departure, Phase
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group

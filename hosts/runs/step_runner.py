@@ -26,7 +26,6 @@ from quorate.core.errors import (
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.system.tasks import resolve, shield
 from quorate.core.telemetry import tracing
-from quorate.hosts.agents.model.doubt_records import WorkId
 from quorate.hosts.agents.model.durable import answer_methods, request_id
 from quorate.hosts.agents.model.envelope import UNDO_WAITS, error_parts, shortened_trace, writable
 from quorate.hosts.agents.model.log_context import working
@@ -63,6 +62,7 @@ from quorate.hosts.user_code.call_user_code import (
 from quorate.hosts.user_code.event_loop_affinity import needs_loop
 from quorate.hosts.user_code.failures import as_agent_error, trace_of
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
+from quorate.hosts.workers.doubt_records import WorkId
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation

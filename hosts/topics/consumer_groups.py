@@ -22,8 +22,6 @@ from quorate.core.machine.patterns import Pattern
 from quorate.core.telemetry.error_logging import Cause
 from quorate.core.values import codec
 from quorate.hosts.agents.model.crashes import has_survived
-from quorate.hosts.agents.model.departure import Phase
-from quorate.hosts.agents.model.doubt_records import DOUBTS
 from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.attempts import HOST_LOST, Claim, FailedAttempt
 from quorate.hosts.topics.background import ROUND_BYTES, BackgroundWork
@@ -31,6 +29,8 @@ from quorate.hosts.topics.consumers import ALONE_S, BATCH_MESSAGES_MAX, Consumer
 from quorate.hosts.topics.group_index import GroupIndex
 from quorate.hosts.topics.message_index import Log, Logs, Waiter
 from quorate.hosts.topics.rows import Row
+from quorate.hosts.workers.departure import Phase
+from quorate.hosts.workers.doubt_records import DOUBTS
 
 ROUND_WRITES: Final = 56
 """A transaction has about this many writes for claims, and as many for finished messages."""

@@ -20,10 +20,10 @@ from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.group.signals import Signal
 from quorate.core.group.transport import GroupTransport
 from quorate.core.system.clock import Timer
-from quorate.hosts.agents.model.departure import CLEAN_UP_S
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.rows import Row
+from quorate.hosts.workers.departure import CLEAN_UP_S
 
 ALONE_S: Final = 5.0
 """The longest time for which one message keeps its group in this process from running others."""

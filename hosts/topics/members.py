@@ -15,12 +15,12 @@ from quorate.core.group.signals import Signal
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.system.tasks import start_task
 from quorate.core.telemetry import tracing
-from quorate.hosts.agents.model.doubt_records import DOUBTS
 from quorate.hosts.agents.model.retried_attempt import DoubtfulRepeat, RetriedAttempt
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.consumers import Consumers
 from quorate.hosts.topics.rows import Row
+from quorate.hosts.workers.doubt_records import DOUBTS
 
 log = logging.getLogger("quorate.topics")
 

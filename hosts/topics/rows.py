@@ -19,9 +19,9 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.write_batch import TOPICS
 from quorate.core.telemetry.tracing import Carried
 from quorate.core.values import codec, typed
-from quorate.hosts.agents.model.doubt_records import WorkId
 from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.agents.model.topic_messages import Message, check_word
+from quorate.hosts.workers.doubt_records import WorkId
 
 NAMESPACE: Final = TOPICS
 MESSAGE: Final = "m"

@@ -20,7 +20,6 @@ from quorate.core.group.namespaces import named_resource
 from quorate.core.group.transport import GroupTransport
 from quorate.core.system.fence import write_in_flight
 from quorate.core.values import typed
-from quorate.hosts.agents.model.doubt_records import RetryDelivery, choose_delivery
 from quorate.hosts.agents.model.topic_messages import Message, check_word, value_type_of
 from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.dead_letters import FailedMessage
@@ -31,6 +30,7 @@ from quorate.hosts.topics.remote_groups import ConsumerGroupId
 from quorate.hosts.topics.topic_service import TopicRef, TopicService
 from quorate.hosts.topics.watch import Reader
 from quorate.hosts.user_code.call_user_code import call_function
+from quorate.hosts.workers.doubt_records import RetryDelivery, choose_delivery
 
 
 def check_options(name: str, options: dict[str, float | None]) -> dict[str, float]:

@@ -10,8 +10,8 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.model import doubt_records
 from quorate.hosts.agents.model.retried_attempt import RetriedAttempt
+from quorate.hosts.workers import doubt_records
 from tests.amounts import amount
 from tests.async_tests import run_test
 from tests.hosts.doubt_support import CHOICES, TAKEN_BACK, Outage, Show, seller

@@ -27,7 +27,7 @@ FLOORS = {
         *("cache events strong_plane", "store"),
     ),
     "hosts": (
-        *("settings user_code", "agents", "runs", "queues topics", "api", "node"),
+        *("settings user_code", "workers", "agents", "runs", "queues topics", "api", "node"),
         *("operations testing", "client cli", "server sync", "adapters", "ai"),
     ),
     "chaos": (

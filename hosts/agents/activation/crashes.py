@@ -38,9 +38,9 @@ from quorate.hosts.agents.model.crashes import (
 )
 from quorate.hosts.agents.model.failed_agents import pause_key
 from quorate.hosts.agents.model.failed_starts import is_supervised_start
-from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.agents.model.transactions import deletion_of
 from quorate.hosts.agents.state.interrupted_starts import follows_lost_start
+from quorate.hosts.workers.leader_task import LeaderTask
 
 if TYPE_CHECKING:
     from quorate.core.group.agent_commands import Bindings
@@ -420,7 +420,7 @@ class _Collector(LeaderTask):
     """Deletes, on the leader, the records of work that ended without deleting its own."""
 
     def __init__(self, context: AgentContext) -> None:
-        super().__init__(context, "collect crash records")
+        super().__init__(context.group, "collect crash records")
         self._from = ""
         self._next_at = 0.0
 

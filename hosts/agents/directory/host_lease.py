@@ -37,8 +37,8 @@ from quorate.hosts.agents.directory.hosts import (
 )
 from quorate.hosts.agents.model.classes import Classes
 from quorate.hosts.agents.model.context import AgentContext
-from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.model.transactions import propose_or_raise
+from quorate.hosts.workers.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord

@@ -30,9 +30,9 @@ from quorate.core.group.agent_commands import Bindings
 from quorate.core.structures.dicts import drop_oldest, totals
 from quorate.hosts.agents.model import failed_starts
 from quorate.hosts.agents.model.failed_agents import end_pause, last_pause, next_pause
-from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.retries import describe_error
+from quorate.hosts.workers.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation

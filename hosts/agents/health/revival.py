@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from quorate.core.errors import QuorateError
 from quorate.hosts.agents.model.crashes import CRASHES, read_record
 from quorate.hosts.agents.model.failed_agents import PAUSE_PREFIX, TRIAL_WAIT_S, check_pause_over
-from quorate.hosts.agents.model.leader_task import LeaderTask
+from quorate.hosts.workers.leader_task import LeaderTask
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.parts import AgentParts
@@ -19,7 +19,7 @@ class Revival(LeaderTask):
     """Runs on the leader, because a failed agent is not placed again when its host is lost."""
 
     def __init__(self, context: AgentContext, parts: AgentParts, *sources: Deliveries) -> None:
-        super().__init__(context, "restart failed agents")
+        super().__init__(context.group, "restart failed agents")
         self._parts = parts
         self._sources = sources
 

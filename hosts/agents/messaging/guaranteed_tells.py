@@ -71,10 +71,10 @@ from quorate.hosts.agents.model.message import (
     Sender,
 )
 from quorate.hosts.agents.model.names import home_of
-from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.model.transactions import propose_or_raise, still_absent, transact
 from quorate.hosts.agents.model.turn import PREPARING, RUNNING, Turn, current_turn
 from quorate.hosts.agents.state.buffer import OutboxEntry, TurnBuffer
+from quorate.hosts.workers.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation

@@ -47,7 +47,7 @@ from quorate.hosts.agents.model.failed_agents import (
 )
 from quorate.hosts.agents.model.message import TELL_KEPT_S, WAITING_BYTES_MAX, Message, Sender
 from quorate.hosts.agents.model.names import home_of
-from quorate.hosts.agents.model.task_owner import TaskOwner
+from quorate.hosts.workers.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord

@@ -15,8 +15,8 @@ from quorate.core.errors import QuorateError, Timeout, Unavailable
 from quorate.core.group.rpc import Reply
 from quorate.hosts.agents.model.classes import CodeNeed
 from quorate.hosts.agents.model.message import MIN_VERSION, NO_CODE, STRANDED, Message
-from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.placement.occupancy import demand_of
+from quorate.hosts.workers.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from quorate.core.errors import Fenced, QuorateError, Timeout
 from quorate.core.machine.records import AgentRecord
 from quorate.core.system.tasks import start_task
-from quorate.hosts.agents.model.departure import Phase
-from quorate.hosts.agents.model.task_owner import TaskOwner
+from quorate.hosts.workers.departure import Phase
+from quorate.hosts.workers.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.parts import AgentParts

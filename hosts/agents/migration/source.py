@@ -45,7 +45,7 @@ from quorate.hosts.agents.migration.target import COVER, FORGET, PREPARE
 from quorate.hosts.agents.model.classes import CHOICES
 from quorate.hosts.agents.model.lifecycle import BINDING, NO_MOVE, LifecycleEvent, Status
 from quorate.hosts.agents.model.start_spec import spec_of
-from quorate.hosts.agents.model.task_owner import TaskOwner
+from quorate.hosts.workers.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord

@@ -15,7 +15,7 @@ from quorate.core.group.rpc import Reply
 from quorate.core.system.tasks import answers_of
 from quorate.core.values import codec
 from quorate.hosts.agents.messaging.route_flushes import FLUSH_TIMEOUT_S
-from quorate.hosts.agents.model.task_owner import TaskOwner
+from quorate.hosts.workers.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation

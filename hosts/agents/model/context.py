@@ -14,7 +14,7 @@ from quorate.consistency.store.stores import HostStores
 from quorate.core.group.group import Group
 from quorate.core.telemetry.error_logging import PersistentErrors
 from quorate.core.wire.limits import Lane
-from quorate.hosts.agents.model.departure import Departure
+from quorate.hosts.workers.departure import Departure
 
 
 class Send(Protocol):

@@ -17,9 +17,9 @@ from quorate.core.errors import QuorateError, Unavailable, UsageError
 from quorate.core.group.namespaces import RECEIPTS
 from quorate.core.machine import commands
 from quorate.core.system.fence import unfenced
-from quorate.hosts.agents.model.doubt_records import Doubts, WorkId
 from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, Recipient, stem_of
 from quorate.hosts.user_code.failures import note_stored_results
+from quorate.hosts.workers.doubt_records import Doubts, WorkId
 
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport

@@ -23,10 +23,10 @@ from quorate.core.machine.machine import Machine
 from quorate.core.structures.dicts import drop_oldest
 from quorate.core.system.tasks import shield
 from quorate.core.values import codec
-from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.model.transactions import propose_or_raise
 from quorate.hosts.agents.ownership import stop_reasons
 from quorate.hosts.agents.ownership.owner_links import lose_agent, run_link
+from quorate.hosts.workers.task_owner import TaskOwner
 
 Owner = Session | asyncio.Task[Any]
 

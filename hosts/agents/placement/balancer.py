@@ -21,7 +21,6 @@ from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.system.tasks import answers_of
 from quorate.core.values import codec
-from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.occupancy import demand_of
@@ -33,6 +32,7 @@ from quorate.hosts.agents.placement.rebalance_plan import (
     rebalance,
 )
 from quorate.hosts.agents.placement.selection import HostPool
+from quorate.hosts.workers.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.core.group.rpc import Reply

@@ -41,11 +41,11 @@ from quorate.hosts.agents.model.context import AgentContext
 from quorate.hosts.agents.model.crashes import has_survived
 from quorate.hosts.agents.model.failed_starts import is_lost_start
 from quorate.hosts.agents.model.start_spec import spec_of
-from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.occupancy import demand_of
 from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.agents.placement.selection import explain
+from quorate.hosts.workers.task_owner import TaskOwner
 
 QUEUE_AGENTS_MAX: Final = 16_384
 """The number of unplaced agents that one pass considers. The next pass continues after them."""

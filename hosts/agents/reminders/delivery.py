@@ -24,13 +24,13 @@ from quorate.hosts.agents.activation.failed_turns import counts
 from quorate.hosts.agents.model.crashes import key_of
 from quorate.hosts.agents.model.durable_message import WHY_CHARS_MAX
 from quorate.hosts.agents.model.message import Message
-from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.reminders import failure_counts
 from quorate.hosts.agents.reminders.due_queue import Delivery, DueQueue, Key
 from quorate.hosts.agents.reminders.fairness import AGENT_DELIVERIES_MAX, SLOT_S, FairQueue
 from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.retries import describe_error, undelivered_ms
+from quorate.hosts.workers.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord

@@ -19,10 +19,10 @@ from quorate.core.errors import NotCommitted, QuorateError, Stopped
 from quorate.core.group.rpc import Reply
 from quorate.core.machine import commands
 from quorate.core.structures.dicts import totals
-from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.state.deduplication import IsUnfinished, forget_old
 from quorate.hosts.agents.state.host_resources import SharedState
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE, incarnation_of
+from quorate.hosts.workers.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.model.context import AgentContext

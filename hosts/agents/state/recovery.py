@@ -21,7 +21,6 @@ from quorate.core.errors import NotCommitted, QuorateError, StaleReplica
 from quorate.core.group.rpc import Reply
 from quorate.core.structures.dicts import drop_oldest, totals
 from quorate.core.system.tasks import answers_of, resolve
-from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.state.failover_report import RecoveryReport
 from quorate.hosts.agents.state.host_resources import SharedState
 from quorate.hosts.agents.state.keys import STORE, TURN
@@ -29,6 +28,7 @@ from quorate.hosts.agents.state.marker_scan import MarkerScan, entry_at, find_la
 from quorate.hosts.agents.state.markers import TurnMark, turn_mark
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.recovery_rpc import RecoveryRpc
+from quorate.hosts.workers.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.model.context import AgentContext

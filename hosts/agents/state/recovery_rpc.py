@@ -28,8 +28,8 @@ from quorate.core.group.rpc import Reply
 from quorate.core.structures.dicts import totals
 from quorate.core.system.tasks import resolve, settle
 from quorate.core.values import codec
-from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.state.keys import STORE
+from quorate.hosts.workers.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.model.context import AgentContext

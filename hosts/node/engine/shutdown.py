@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.core.system.tasks import cancel_and_wait, start_task
 from quorate.hosts.agents.migration.quiesce import HAND_OVER_S
-from quorate.hosts.agents.model.departure import Phase
 from quorate.hosts.agents.model.lifecycle import NO_MOVE, PAUSING
+from quorate.hosts.workers.departure import Phase
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation

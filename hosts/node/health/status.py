@@ -6,10 +6,10 @@ from quorate.core.raft.members import Member
 from quorate.core.structures.dicts import totals
 from quorate.core.structures.histogram import Histogram
 from quorate.core.version import COMMAND_VERSION, VERSION
-from quorate.hosts.agents.model.departure import Phase
 from quorate.hosts.node.datadir.backup_records import last_backup_s
 from quorate.hosts.node.runtime.health_history import waiting_lines
 from quorate.hosts.node.runtime.runtime import Runtime
+from quorate.hosts.workers.departure import Phase
 
 
 def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, Any]:

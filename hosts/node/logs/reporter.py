@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core.errors import QuorateError
 from quorate.core.raft.members import Configuration, Member
 from quorate.core.version import VERSION
-from quorate.hosts.agents.model.departure import Departure, Phase
 from quorate.hosts.api.partition_view import HEARD_S
 from quorate.hosts.node.logs.host_log import HostLog
+from quorate.hosts.workers.departure import Departure, Phase
 
 if TYPE_CHECKING:
     from quorate.core.coordination.leases import Leases

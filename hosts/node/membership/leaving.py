@@ -18,7 +18,6 @@ from quorate.core.errors import (
 )
 from quorate.core.group.command_versions import NAMESPACE
 from quorate.core.system.clock import countdown
-from quorate.hosts.agents.model.departure import Phase
 from quorate.hosts.node.membership.former_members import LEAVING
 from quorate.hosts.node.membership.leader_requests import RETRY_S, ask_leader
 from quorate.hosts.node.membership.members import Members
@@ -26,6 +25,7 @@ from quorate.hosts.node.membership.replica_coverage import POLL_S
 from quorate.hosts.node.membership.store_handover import hand_over_stores
 from quorate.hosts.node.membership.voters import LEAVE
 from quorate.hosts.node.runtime.runtime import Runtime
+from quorate.hosts.workers.departure import Phase
 
 TICKET_BYTES: Final = 8
 FLUSH_TIMEOUT_S: Final = 0.5

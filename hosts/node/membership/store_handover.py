@@ -6,9 +6,9 @@ from typing import Any
 from quorate.core.errors import QuorateError, Timeout
 from quorate.core.group.rpc import Reply, answer
 from quorate.core.system.clock import NO_TIMER, countdown
-from quorate.hosts.agents.model.departure import Phase
 from quorate.hosts.node.membership.replica_coverage import POLL_S, find_shortage
 from quorate.hosts.node.runtime.runtime import Runtime
+from quorate.hosts.workers.departure import Phase
 
 HAND_OVER = "store.hand_over"
 DRAIN_RATIO = 0.8

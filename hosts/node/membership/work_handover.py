@@ -14,8 +14,8 @@ from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
 from quorate.core.system.clock import NO_TIMER
 from quorate.hosts.agents.migration.quiesce import work_time_s
-from quorate.hosts.agents.model.departure import Phase
 from quorate.hosts.node.runtime.runtime import Runtime
+from quorate.hosts.workers.departure import Phase
 
 HAND_OVER: Final = "work.hand_over"
 STAY: Final = "work.stay"

@@ -42,7 +42,6 @@ from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.core.wire.relay import RELAY, Relay
 from quorate.hosts.agents.model.context import AgentContext
-from quorate.hosts.agents.model.departure import Departure, Phase
 from quorate.hosts.api.partition_view import PartitionEvent
 from quorate.hosts.node.bootstrap.addresses import (
     OwnAddress,
@@ -87,6 +86,7 @@ from quorate.hosts.queues.maintenance import Maintenance
 from quorate.hosts.settings.config import Settings
 from quorate.hosts.topics.topics import Topics
 from quorate.hosts.user_code.call_user_code import call_to_end
+from quorate.hosts.workers.departure import Departure, Phase
 
 log = logging.getLogger("quorate")
 

@@ -17,9 +17,9 @@ from quorate.core.group.rpc import COMPARE, Reply, answer
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.system.clock import SystemClock
 from quorate.hosts.agents.health.watchdog import Watchdog
-from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.node.stalls.heartbeat_thread import GAP_MAX_S
 from quorate.hosts.node.stalls.pings import SLOWER_RATIO, majority_round_trip, ping, round_trips
+from quorate.hosts.workers.task_owner import TaskOwner
 
 STEADY_S: Final = 10.0
 """How long the leader must have been free of disruptions."""

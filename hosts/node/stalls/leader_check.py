@@ -20,8 +20,8 @@ from quorate.core.group.rpc import PING, REPLACE, SURVEY, Reply, answer
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.system.tasks import answers_of
 from quorate.core.wire.limits import SOCKET_BYTES
-from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.node.stalls.pings import SLOWER_RATIO, majority_round_trip, round_trips
+from quorate.hosts.workers.task_owner import TaskOwner
 
 CHECK_INTERVAL_S: Final = 0.2
 PING_TIMEOUT_S: Final = 0.5

@@ -7,9 +7,9 @@ import pytest
 from quorate import MembershipRefused, QuorateError, Unavailable
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.raft.elections import Elections
-from quorate.hosts.agents.model.departure import Departure
 from quorate.hosts.node.membership.client_redirect import ClientRedirector
 from quorate.hosts.node.membership.members import Members
+from quorate.hosts.workers.departure import Departure
 
 
 async def nothing(*_):

@@ -26,7 +26,6 @@ from quorate.hosts.agents.health.state_copies import StateCopies
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.model.classes import AgentBaseTypes, Classes
 from quorate.hosts.agents.model.context import AgentSettings
-from quorate.hosts.agents.model.departure import Departure
 from quorate.hosts.agents.model.lifecycle import LifecycleEvent
 from quorate.hosts.agents.model.message import Message
 from quorate.hosts.agents.model.start_spec import spec_of
@@ -37,6 +36,7 @@ from quorate.hosts.agents.reminders.timers import Timers
 from quorate.hosts.agents.state.memory import AgentMemory
 from quorate.hosts.api.agent import Agent
 from quorate.hosts.user_code.failures import as_agent_error
+from quorate.hosts.workers.departure import Departure
 from tests.core.group.fake_group import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 

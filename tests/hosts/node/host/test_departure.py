@@ -13,11 +13,11 @@ import quorate
 from quorate.chaos.cli.main import main
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.hosts.agents.migration.target import MigrationTarget
-from quorate.hosts.agents.model.departure import RESERVED_RATIOS, Departure, Phase
 from quorate.hosts.node import run_main
 from quorate.hosts.node.engine.shutdown import AgentShutdown
 from quorate.hosts.node.health import status
 from quorate.hosts.node.health.readiness import not_ready_reason
+from quorate.hosts.workers.departure import RESERVED_RATIOS, Departure, Phase
 from tests.hosts.node.host.support import disk_of, wait
 
 pytestmark = pytest.mark.slow

@@ -8,9 +8,9 @@ from collections.abc import Awaitable, Coroutine
 from typing import Any
 
 from quorate.core.errors import QuorateError
+from quorate.core.group.group import Group
 from quorate.core.telemetry.error_logging import FAILING_ITEMS_MAX
-from quorate.hosts.agents.model.context import AgentContext
-from quorate.hosts.agents.model.task_owner import TaskOwner
+from quorate.hosts.workers.task_owner import TaskOwner
 
 
 class LeaderTask(TaskOwner):
@@ -19,9 +19,8 @@ class LeaderTask(TaskOwner):
     namespaces: tuple[str, ...] = ()
     """If set, rounds stop once these namespaces are empty, after one final round."""
 
-    def __init__(self, context: AgentContext, name: str) -> None:
-        super().__init__(context.group, name)
-        self._context = context
+    def __init__(self, group: Group, name: str) -> None:
+        super().__init__(group, name)
         self._failing: set[str] = set()
         """What this task has reported as failed."""
         self._empty_at = -1
@@ -33,7 +32,7 @@ class LeaderTask(TaskOwner):
 
     def _on_not_leading(self) -> None:
         while self._failing:
-            self._context.error_log.succeeded(self._failing.pop())
+            self._group.error_log.succeeded(self._failing.pop())
 
     def on_beat(self) -> None:
         if not self._group.leads:
@@ -60,10 +59,10 @@ class LeaderTask(TaskOwner):
         try:
             done = await work
         except QuorateError as error:
-            self._context.error_log.failed(what, error)
+            self._group.error_log.failed(what, error)
             if len(self._failing) < FAILING_ITEMS_MAX:
                 self._failing.add(what)
             return None
-        self._context.error_log.succeeded(what)
+        self._group.error_log.succeeded(what)
         self._failing.discard(what)
         return done

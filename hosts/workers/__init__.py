@@ -1,0 +1,1 @@
+"""What the background work of agents, runs, queues and topics has in common."""
