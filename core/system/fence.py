@@ -331,11 +331,14 @@ def drop_given_up(holder: object = None) -> None:
             remove_grant(grant)
 
 
-def drop_holds() -> None:
-    """Remove the grants of `acquire` from a task that goes on to do unrelated work."""
+def drop_holds(closing: GroupIdentity | None = None) -> None:
+    """Remove the grants of `acquire` from a task that goes on to do unrelated work.
+
+    With `closing`, remove only those of the host or client that the task itself is stopping.
+    """
     fence = current_fence.get()
     for grant in fence.grants if fence is not None else ():
-        if grant.holder is not None:
+        if grant.holder is not None and closing in (None, grant.cluster):
             remove_grant(grant)
 
 

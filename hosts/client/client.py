@@ -19,7 +19,7 @@ from quorate.core.coordination.leases import TTL_MIN_S, Leases
 from quorate.core.errors import ConfigError, UsageError
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.system import platform
-from quorate.core.system.fence import without_holds
+from quorate.core.system.fence import drop_holds, without_holds
 from quorate.core.system.lazy_imports import load_deferred_imports
 from quorate.core.system.tasks import run_to_completion
 from quorate.hosts.agents.model.log_context import label_log_records
@@ -173,6 +173,7 @@ class RemoteClient(Client):
     async def stop(self) -> None:
         if self._made is None or self._made.link.forked:
             return
+        drop_holds(self._made.transport)
         if self._stopping is None:
             self._stopping = self._made.link.own_loop.create_task(self._made.close(), "stop client")
         await run_to_completion(self._stopping)

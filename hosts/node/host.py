@@ -40,7 +40,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.raft.members import Configuration
-from quorate.core.system.fence import unfenced
+from quorate.core.system.fence import drop_holds, unfenced
 from quorate.core.system.forks import keep_loop_from_children, tell_children
 from quorate.core.system.lazy_imports import resolve_lazy_imports
 from quorate.core.system.tasks import (
@@ -823,6 +823,8 @@ class Host(Client, PublicApi):
             hand_over: Whether to hand over clients, agents, leases and leadership. Pass False when
                 all hosts stop together. Running steps are then interrupted, and handlers get 5 s.
         """
+        if self._runtime is not None:
+            drop_holds(self._runtime.group)
         await self._bring(lambda: self._stop(graceful=self.state == "running", hand_over=hand_over))
 
     async def kill(self) -> None:

@@ -1,6 +1,7 @@
 """A fence covers its holder however the program is written: see `fenced_holders.py`."""
 
 import asyncio
+from contextlib import nullcontext
 
 import pytest
 
@@ -31,6 +32,17 @@ async def test_on_hosts(scenario, count, **settings):
     async with VirtualCluster.local(count, **FAST, **settings) as cluster:
         hosts = [*cluster.hosts.values()]
         await scenario(hosts[0], hosts[-1])
+
+
+@pytest.mark.parametrize("stops_itself", [True, False])
+async def test_only_a_holder_that_stops_its_own_host_is_freed(stops_itself):
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        a, b, _ = cluster.hosts.values()
+        await a.lock("l").acquire()
+        await (a.stop() if stops_itself else asyncio.create_task(a.stop()))
+        with nullcontext() if stops_itself else pytest.raises(quorate.LockLost):
+            await b.kv.put("k", 1, retry=5)
+        assert await b.kv.get("k", default=0) == stops_itself
 
 
 async def accept(*_):

@@ -70,3 +70,10 @@ def test_acquire_fences_its_thread_until_the_release(one, host, monkeypatch, is_
         assert isinstance(outliving.exception(), LockLost)
     assert one.kv.get("acquired") == 1
     assert one.kv.delete("acquired").deleted
+
+
+def test_a_thread_that_closes_its_client_is_no_longer_fenced(host):
+    with quorate.sync.connect(host.admin_address) as client:
+        client.lock("closed").acquire()
+    host.kv.put("after the close", 1)
+    assert host.kv.delete("after the close").deleted
