@@ -100,7 +100,7 @@ async def put_once(
 
     if delivery:
         note_named_message(recipient)
-        if work is not None and work.was_in_doubt(recipient, plain_content):
+        if work is not None and work.was_plain(recipient, plain_content):
             scope = None
     stored: list[Job[Any]] = []
     if delivery == "exactly_once" and scope is not None and scope.records("put"):

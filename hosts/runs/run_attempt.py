@@ -49,13 +49,13 @@ class RunAttempt(IdempotentAttempt, RunCaller):
     ) -> Named:
         if not is_exactly_once(options) or current_scope() is None:
             return options
-        if not self._was_in_doubt(ask_of(agent, method, options), args, kwargs):
+        if not self._was_plain(ask_of(agent, method, options), args, kwargs):
             options = with_stable_id(agent, method, args, kwargs, options)
         return options if "timeout" in options else {**options, GUARANTEED: 1}
 
-    def _was_in_doubt(self, recipient: Recipient, args: Args, kwargs: Named) -> bool:
+    def _was_plain(self, recipient: Recipient, args: Args, kwargs: Named) -> bool:
         content = partial(arguments_digest, args, kwargs, recipient.method)
-        return self.is_current() and self.was_in_doubt(recipient, content)
+        return self.is_current() and self.was_plain(recipient, content)
 
     def _tell_once(self, to: To, args: Args, kwargs: Named) -> None:
         """Hand a tell to the scope that records it, or send it if there is none."""
@@ -86,7 +86,7 @@ class StepAttempt(RetriedAttempt, RunAttempt):
         step = current_step.get()
         if step is None or not is_exactly_once(to.options) or current_turn.get() is not None:
             return False  # a step that is a turn commits its own tells
-        if self._was_in_doubt(tell_to(to.agent, to.method, to.options), args, kwargs):
+        if self._was_plain(tell_to(to.agent, to.method, to.options), args, kwargs):
             return False
         children, *_ = step
         context = copy_context()  # a step may run in any thread

@@ -56,10 +56,17 @@ class Doubts:
     has_stopped: bool = False
     choice: str = ""
     """The `delivery` that an operator has chosen for the calls that name none."""
+    methods: dict[str, bool] = field(default_factory=dict[str, bool])
+    """For each kind of message, such as "ask reserve", whether all of them named no `delivery`."""
+
+    @property
+    def has_any(self) -> bool:
+        """Whether a call is in doubt."""
+        return bool(self.calls or self.of_all_calls)
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
-        return cls(*codec.decode_value(data)[:5])
+        return cls(*codec.decode_value(data)[:6])
 
     def encode(self) -> bytes:
         return codec.encode_value(list(astuple(self)))
@@ -103,7 +110,7 @@ async def choose_delivery(
     receipts = KV(transport, RECEIPTS)
     with calling_as(Caller()):  # a body must not record these calls
         records = await receipts.range(_prefix(name), timeout=timeout)
-        stored = {record.key: Doubts(*record.value[:5]) for record in records}
+        stored = {record.key: Doubts(*record.value[:6]) for record in records}
         if not (stopped := [key for key in stored if stored[key].has_stopped]):
             raise Refused(
                 f"the {name[0]} has not stopped at a call that may be a repeat, so there is "

@@ -362,6 +362,67 @@ async def test_a_deploy_can_make_the_choice(send, kind, delivery):
         assert await show.log() == CHOICES[delivery]
 
 
+@pytest.mark.parametrize("send", [ask, tell])
+@pytest.mark.parametrize("kind", ["job", "step"])
+async def test_a_deploy_that_names_exactly_once_repeats_no_message(send, kind):
+    async with started() as (_, show, start):
+        named, outage = {}, Outage()
+
+        async def load():
+            await send(show, "reserve", "ann", delivery="exactly_once")
+            for row in ("ten", "ten", "seven"):
+                await send(show, "note", row, **named)
+            await pause(0.1)
+            outage()
+
+        work = await start(kind, load)
+        assert STOPPED in await work.error()
+        named["delivery"] = "exactly_once"
+        await work.retry()
+        assert await work.error() == ""
+        assert sorted(await show.log()) == ["reserve ann", "seven", "ten", "ten"]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+async def test_a_position_does_not_pass_a_tell_at_which_the_retry_stops(kind):
+    async with started(3) as (cluster, show, start):
+        kv, outage, rows = cluster.hosts["a"].kv, Outage(), [10, 10, 20, 20, 5]
+
+        async def load():
+            for row in range(await kv.get("position", default=0), len(rows)):
+                if row == 3:
+                    outage()
+                show.tell.note(rows[row])
+                await kv.put("position", row + 1)
+
+        work = await start(kind, load)
+        assert STOPPED in await work.error()
+        await work.retry(delivery="at_least_once")
+        assert await work.error() == ""
+        assert await show.log() == rows
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("releases", [False, True])
+async def test_a_read_while_an_error_is_handled_is_no_doubt(kind, releases):
+    async with started() as (_, show, start):
+        outage = Outage()
+
+        async def sell():
+            await show.note(1)
+            try:
+                outage()
+            except ConnectionError:
+                await show.log()
+                if releases:
+                    await show.note(-1)
+                    await show.log()
+                raise
+
+        assert (STOPPED in await (await start(kind, sell)).error()) == releases
+        assert await show.log() == [1, -1][: 1 + releases]
+
+
 class Generated:
     """A handler that fans out, and may resume from a position or take its calls back."""
 
@@ -441,7 +502,7 @@ BUGS = {
     ),
     "a clean-up is no doubt": (
         "_number",
-        lambda self, _: next(self._numbers),
+        lambda self, *_: next(self._numbers),
         test_a_clean_up_is_a_doubt_although_the_attempt_reported_no_error,
         {},
     ),

@@ -165,8 +165,8 @@ class IdempotentAttempt(Caller):
     def on_named_message(self, recipient: Recipient) -> None:
         """Note a message that names a `delivery` or a `request_id`."""
 
-    def was_in_doubt(self, recipient: Recipient, content: Callable[[], str]) -> bool:
-        """Return whether an earlier attempt has sent this call without a `delivery`, and stopped.
+    def was_plain(self, recipient: Recipient, content: Callable[[], str]) -> bool:
+        """Return whether an attempt that left a doubt has sent this call without a `delivery`.
 
         If a deploy then names `exactly_once`, the call must keep its ID.
         """

@@ -7,12 +7,13 @@ therefore records the signs of both, and the next one raises instead of using a 
 
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from quorate.core.calls.background_calls import until_answered
+from quorate.core.calls.caller import Effect
 from quorate.core.errors import QuorateError, Unavailable, UsageError
 from quorate.core.group.namespaces import RECEIPTS
 from quorate.core.machine import commands
@@ -41,13 +42,21 @@ class DoubtfulRepeat(UsageError):
 class _Sent:
     """What an attempt has sent to one target, each with its number in the order of sending."""
 
-    __slots__ = ("named", "plain")
+    __slots__ = ("doubted", "in_handling", "named", "plain")
 
     def __init__(self) -> None:
         self.plain: dict[str, tuple[int, Recipient]] = {}
         """By ID, the messages that name no delivery, unless they have had no effect."""
         self.named: dict[str, tuple[int, Recipient]] = {}
         """By method, the last of the other messages."""
+        self.in_handling: set[str] = set()
+        """The IDs of those sent while an error was handled, with "" for the named ones."""
+        self.doubted: list[str] = []
+        """The stems that they have put in doubt."""
+
+
+def _kind_of(recipient: Recipient) -> str:
+    return f"{recipient.label.partition(' ')[0]} {recipient.method}"
 
 
 class RetriedAttempt(IdempotentAttempt):
@@ -60,6 +69,7 @@ class RetriedAttempt(IdempotentAttempt):
     """
 
     _stop: DoubtfulRepeat | None = None
+    _has_saved = False
 
     def __init__(self, work: WorkId, transport: GroupTransport, doubts: bytes) -> None:
         super().__init__(work.owner, work.part)
@@ -77,9 +87,19 @@ class RetriedAttempt(IdempotentAttempt):
 
     # --- each message -----------------------------------------------------------------------------
 
-    def was_in_doubt(self, recipient: Recipient, content: Callable[[], str]) -> bool:
+    def was_plain(self, recipient: Recipient, content: Callable[[], str]) -> bool:
         calls = self._earlier.calls
-        return bool(calls) and self._stem(recipient, content()) in calls
+        is_known = self._earlier.methods.get(_kind_of(recipient), False)
+        return is_known or (bool(calls) and self._stem(recipient, content()) in calls)
+
+    def _note_kind(self, recipient: Recipient) -> None:
+        kind = _kind_of(recipient)
+        methods = self._doubts.methods
+        is_plain = recipient.is_plain and methods.get(kind, True)
+        if kind not in self._earlier.methods and methods.get(kind) != is_plain:
+            methods[kind] = is_plain
+            if self._doubts.has_any:
+                self._start_storing(self._save)
 
     def _claim(self, recipient: Recipient, content: str) -> str:
         if not recipient.is_plain:
@@ -94,7 +114,8 @@ class RetriedAttempt(IdempotentAttempt):
                 self._raise(recipient, stem, why)
             if stem in self._repeats:
                 self._raise(recipient, stem, self._note_loop(recipient, stem))
-            number = self._number(recipient)
+            self._note_kind(recipient)
+            number = self._number(recipient, id_)
             self._sent[recipient.target].plain[id_] = number, recipient
         return id_
 
@@ -102,10 +123,11 @@ class RetriedAttempt(IdempotentAttempt):
         return recipient.is_plain and not self._earlier.choice
 
     def on_named_message(self, recipient: Recipient) -> None:
+        self._note_kind(recipient)
         if sent := self._sent.get(recipient.target):
-            sent.named[recipient.method] = self._number(recipient), recipient
+            sent.named[recipient.method] = self._number(recipient, ""), recipient
 
-    def _number(self, recipient: Recipient) -> int:
+    def _number(self, recipient: Recipient, id_: str) -> int:
         """Count a message. If it is part of handling an error, a crash must not hide that."""
         handles_error = self.thread_handles_error or sys.exception() not in (
             None,
@@ -113,8 +135,11 @@ class RetriedAttempt(IdempotentAttempt):
         )
         if handles_error and not self._doubts.of_all_calls:
             why = f"an earlier attempt then called {recipient} while it handled an error"
-            earlier = self._sent[recipient.target].plain
-            if [id_ for id_ in earlier if self._doubts.add(stem_of(id_), why + _MAY_UNDO)]:
+            sent = self._sent[recipient.target]
+            sent.in_handling.add(id_)
+            stems = map(stem_of, sent.plain)
+            if added := [stem for stem in stems if self._doubts.add(stem, why + _MAY_UNDO)]:
+                sent.doubted += added
                 self._start_storing(self._save)
         return next(self._numbers)
 
@@ -139,8 +164,18 @@ class RetriedAttempt(IdempotentAttempt):
             return  # it may have had one
         if sent := self._sent.get(recipient.target):
             sent.plain.pop(id_, None)
+            if error is None and id_ in sent.in_handling:
+                self._withdraw(sent, id_)
             if not sent.plain:
                 del self._sent[recipient.target]
+
+    def _withdraw(self, sent: _Sent, id_: str) -> None:
+        """Take back the doubts that only asks which proved to be reads have caused."""
+        sent.in_handling.remove(id_)
+        if sent.doubted and not (sent.in_handling or self._doubts.of_all_calls):
+            while sent.doubted:
+                self._doubts.calls.pop(sent.doubted.pop(), None)
+            self._start_storing(self._save)
 
     def _note_loop(self, recipient: Recipient, stem: str) -> str:
         why = (
@@ -158,6 +193,18 @@ class RetriedAttempt(IdempotentAttempt):
             + _CHOICES
         )
         raise self._stop
+
+    def perform(self, effect: Effect) -> Awaitable[Any]:
+        """A write waits for the earlier tells, because it may save a position behind them."""
+        perform = partial(super().perform, effect)
+        if not self.storing or effect.resource.is_own or not self.is_current():
+            return perform()
+
+        async def after_tells() -> Any:
+            await self.wait_stored()
+            return await perform()
+
+        return perform() if effect.transport else after_tells()
 
     # --- the end of the attempt -------------------------------------------------------------------
 
@@ -177,7 +224,7 @@ class RetriedAttempt(IdempotentAttempt):
         self._doubts.has_stopped |= self._stop is not None
         for stem, why in self._followed_calls():
             self._doubts.add(stem, why)
-        if self._doubts != self._earlier:
+        if self._has_saved or (self._doubts.has_any and self._doubts != self._earlier):
             try:
                 await unfenced(until_answered)(self._save)
             except QuorateError as unsaved:
@@ -205,6 +252,7 @@ class RetriedAttempt(IdempotentAttempt):
         return followed
 
     async def _save(self) -> None:
+        self._has_saved = True
         data = self._doubts.encode()
         command = commands.put(self._work_id.doubts_key, data, ns=RECEIPTS)
         transport = self._transport
