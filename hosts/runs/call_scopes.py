@@ -474,7 +474,7 @@ class BodyScope:
             self._on_other_content(name, link, content)
 
     def _on_other_content(self, name: str, link: Link, content: str) -> None:
-        if link.matches(content):
+        if link.matches(content, is_replay=True):
             return
         present = digests_in(content)
         is_certain = link.arguments and present and differ(link.arguments, present)

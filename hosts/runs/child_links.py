@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core.machine import commands
 from quorate.core.values import codec
-from quorate.hosts.agents.model.argument_digests import INCOMPLETE, differ, digests_in
+from quorate.hosts.agents.model.argument_digests import INCOMPLETE, TIMES, differ, digests_in
 from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.agents.model.transactions import same_revision
 from quorate.hosts.runs.rows import (
@@ -75,15 +75,19 @@ class Link(NamedTuple):
     told_at: list[Any] | None = None
     """Like `place`, for a body's `exactly_once` tell, which has no row of its own either."""
 
-    def matches(self, content: str) -> bool:
-        """Return whether a call is this one, apart from fields that a deploy has changed."""
+    def matches(self, content: str, *, is_replay: bool = False) -> bool:
+        """Return whether a call is this one, apart from fields that a deploy has changed.
+
+        Only a replay may have other times. After `retry()`, they can be a correction.
+        """
         if content == self.content:
             return True
         present = digests_in(content)
         if self.arguments is None or present is None or INCOMPLETE in present:
             return False
         is_alike = recipient_of(content) == recipient_of(self.content)
-        return is_alike and not differ(self.arguments, present)
+        has_same_times = is_replay or self.arguments.get(TIMES) == present.get(TIMES)
+        return is_alike and has_same_times and not differ(self.arguments, present)
 
     def row(self) -> StepRow:
         """Return the link as a row of the journal."""

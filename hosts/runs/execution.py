@@ -337,7 +337,11 @@ class RunExecution:
         causes = unhandled_failures(self.journal.steps, outcome.causes, position, handled=handled)
         failure = with_traceback(error, undo_waits=undo_waits)
         return run._replace(
-            error=failure, causes=causes, raised_after=outcome.raised_after, suspended=""
+            error=failure,
+            causes=causes,
+            raised_after=outcome.raised_after,
+            reactions=list(outcome.reactions) or None,
+            suspended="",
         )
 
     async def _fail_without_undo(self, run: RunRow) -> None:
@@ -504,7 +508,7 @@ class RunExecution:
 
 
 def _failure_fields(run: RunRow) -> dict[str, Any]:
-    return {"error": run.error, "causes": run.causes, "raised_after": run.raised_after}
+    return {name: getattr(run, name) for name in ("error", "causes", "raised_after", "reactions")}
 
 
 def _was_cancelled(run: RunRow) -> bool:

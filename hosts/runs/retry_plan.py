@@ -78,14 +78,15 @@ def _tells(rows: Mapping[str, StepRow]) -> Iterator[tuple[str, Link, HistoryPoin
             yield from [(link.step, link, HistoryPoint(*point))] if point else ()
 
 
-def _clean_up(rows: Mapping[str, StepRow], point: int | None) -> list[str]:
+def _clean_up(run: RunRow, rows: Mapping[str, StepRow], point: int | None) -> list[str]:
     """Return the steps and calls that took effect while the failure was being handled, in order."""
     if point is None:
         return []
     found = [
         (row.number, name)
         for name, row in rows.items()
-        if kind_of(name) == "step" and row.cleanup and row.value and not row.is_read
+        if kind_of(name) == "step" and row.value and not row.is_read
+        if row.cleanup or name in (run.reactions or ())
         if (row.number - 1 if row.asked < 0 else row.asked) >= point
         if UNDO + name not in rows or rows[UNDO + name].error is not None
     ]
@@ -102,7 +103,7 @@ def retry_refusal(id_: str, run: RunRow, rows: Mapping[str, StepRow]) -> str:
     that step's result all the same.
     """
     point = _failure_point(run, rows)
-    clean_up = _clean_up(rows, point)
+    clean_up = _clean_up(run, rows, point)
     if point is None or not clean_up:
         return ""
     causes = _causes(run, rows)
@@ -112,7 +113,7 @@ def retry_refusal(id_: str, run: RunRow, rows: Mapping[str, StepRow]) -> str:
     start = next((name for name in starts if name in rows), clean_up[0])
     return (
         f"run {id_!r} has done {labels(clean_up)} while it handled its failure, which may have "
-        "taken earlier steps back. Name the first step to repeat, and the finished steps from "
+        "taken earlier steps back. Name the first step to repeat, and the steps from "
         f"there on get new request IDs. Or continue from the failure with retry({start!r})"
     )
 
@@ -141,7 +142,7 @@ def retry_writes(
         UsageError: The run has no such step.
     """
     point = _failure_point(run, rows)
-    clean_up = _clean_up(rows, point)
+    clean_up = _clean_up(run, rows, point)
     if step and step not in rows and step not in clean_up:  # a tell has no row
         steps = ", ".join(name for name in rows if kind_of(name) == "step")
         raise UsageError(f"run {id_!r} has no step {step!r}: it has {steps[:300] or 'none'}")
@@ -172,11 +173,11 @@ def retry_writes(
         if undo is not None:
             writes.append(delete(UNDO + name))
         link = link_of(rows.get(LINK + name))
-        is_repeated = kind_of(name) == "step" and row.error is None and row.number >= first
+        is_repeated = kind_of(name) == "step" and row.number >= first
         if is_repeated and renews and link and not link.child:
             writes.append(_spent(id_, name, link))
         # With its old request ID, a call would get the result of its finished child.
-        if is_undone or (is_repeated and (renews or link)):
+        if is_undone or (is_repeated and (renews or (link and row.error is None))):
             never_undone = StepRow(row.number, now_ms, 0, "", codec.encode_value(0))
             mark = rows.get(UNDONE + name, never_undone)
             times = codec.encode_value(codec.decode_value(mark.value) + 1)

@@ -84,6 +84,7 @@ RECEIVED: Final = codec.dumps(["", b""])
 """Replaces a message that an earlier generation received, so that its request id is remembered."""
 FOREVER_MS: Final = 1 << 52
 NAME_BYTES_MAX: Final = 256
+REACTIONS_MAX: Final = 20
 RUN_ROW_BYTES_MAX: Final = 1_040_000
 WRITES_AT_ONCE: Final = 100
 NAMED_UNDOS_MAX: Final = 10
@@ -147,6 +148,8 @@ class RunRow(NamedTuple):
     "code". It is empty for an exception of the body, and if 0.5.0 wrote the row."""
     raised_after: int | None = None
     """The number of the last result that the body had when its own code raised the `error`."""
+    reactions: list[str] | None = None
+    """The first steps of the main task after it had collected the `error` from another task."""
 
     @property
     def is_over(self) -> bool:
@@ -187,6 +190,7 @@ class RunRow(NamedTuple):
             causes=None,
             undo_waits=False,
             raised_after=None,
+            reactions=None,
             retries=self.retries + 1,
         )
 

@@ -65,7 +65,7 @@ class Run[R](Awaitable[R]):
             ID of the run whose child it is) and `children` (the IDs of up to 100 child runs).
             `undo_waits` says that a failed run keeps its effects until `retry()` or `cancel()`.
             `warning` names a missing agent, a reused ID, a step replayed with other arguments, a
-            cluster lock in the body, and each step that may have had an effect but is not undone.
+            full journal, and each step that may have had an effect but is not undone.
             An open run has an `age` in seconds, and a current `step` with its `attempts` and
             `last_error`. A first attempt shows only just after an awaited `list` or `timeline`.
             If the result is a chat's `Reply`, `answer_note` is its finish reason.
@@ -182,7 +182,7 @@ class Run[R](Awaitable[R]):
 
         Args:
             step: Also repeat this step and all that finished after it. If it is required and
-                precedes the failure, the finished steps are repeated under new request IDs.
+                precedes the failure, the steps are repeated under new request IDs.
             delivery: For a step that has stopped at a call which may be a repeat. See `Job.retry`.
             **change: `timeout` in seconds, `request_id` and `retry`.
 

@@ -30,6 +30,8 @@ TIME_LIMITS: Final = frozenset(("timeout", "delay", "ttl", "expires"))
 """The keywords that an honest repeat computes anew."""
 INCOMPLETE: Final = 1
 """The key that says that some values were left out."""
+TIMES: Final = 4
+"""The key of the digest of the `TIME_LIMITS`, which `differ` ignores."""
 _SCALARS: Final = frozenset((str, int, bool, float, type(None)))
 _PRINTABLE: Final = (UUID, date, time, Decimal, PurePath)
 
@@ -73,6 +75,8 @@ def digests_of(args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Digests:
         else:  # it must not use up the share of the others
             walk.add((), 0, 0, 0)
             walk.add(value, _path(0, name), 0, 0)
+    if times := [(name, kwargs[name]) for name in sorted(kwargs.keys() & TIME_LIMITS)]:
+        walk.digests[TIMES] = crc32(ascii(times).encode())
     return walk.digests
 
 
@@ -81,6 +85,7 @@ def differ(recorded: Digests, present: Digests) -> bool:
     return any(
         recorded[path] >> 1 != digest >> 1 if path in recorded else not digest & 1
         for path, digest in present.items()
+        if path != TIMES
     )
 
 

@@ -42,6 +42,7 @@ from quorate.hosts.runs.rows import (
     FULL_WARNING,
     LOCK_WARNING,
     OWN,
+    REACTIONS_MAX,
     WARNING,
     RunRow,
     StepRow,
@@ -243,10 +244,16 @@ class Body:
         if not self.sequencer.cancelled and (bug := next(filter(self._is_bug, leaves), None)):
             why = f"{type(bug).__name__}: {text_of(bug)[:300]} at {raising_line(bug)}"
             return Outcome(mismatch=f"the method raises {why}", bug=bug)
-        causes = self.sequencer.failures.with_undelivered(set(self._causes(error, set())))
+        failures = self.sequencer.failures
+        raised = set(self._causes(error, set()))
         noticed = (self._noticed.get(id(origin)) for origin in origins(error, set()))
         raised_after = min((position for _, position in filter(None, noticed)), default=None)
-        return Outcome(error=error, causes=tuple(causes), raised_after=raised_after)
+        return Outcome(
+            error=error,
+            causes=tuple(failures.with_undelivered(raised)),
+            raised_after=raised_after,
+            reactions=tuple(failures.main_steps_after(raised)[:REACTIONS_MAX]),
+        )
 
     def _notice(self, error: BaseException) -> None:
         if isinstance(error, Exception):  # a cancellation has a row, or an exception as its cause
@@ -381,6 +388,8 @@ class Body:
             await self._refuse(asyncio.CancelledError())
         if request.kind == "step":
             self._asked.add(request.name)
+            if strand is not None and strand.number == 1:  # the main task
+                sequencer.failures.note_main_step(request.name)
         sequencer.ask(request)
         if request.recorded is not None:
             self._compare_arguments(request, request.recorded)

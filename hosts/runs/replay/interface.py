@@ -15,6 +15,8 @@ class Outcome(NamedTuple):
     """The numbers of the rows whose results led to the error."""
     raised_after: int | None = None
     """See `RunRow.raised_after`."""
+    reactions: tuple[str, ...] = ()
+    """See `RunRow.reactions`."""
     mismatch: str = ""
     """Why the code does not fit the run. With `error` too: the method could not be called."""
     arguments: bytes | None = None

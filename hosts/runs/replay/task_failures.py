@@ -25,12 +25,18 @@ class TaskFailures:
         self._postponed: dict[asyncio.Future[Any], list[asyncio.Future[Any]]] = {}
         """The futures whose mark is postponed, each with the outer futures that took its error."""
         self._is_closed = self._is_discarded = False
+        self._unseen: set[int] = set()
+        """The rows of `_last_tasks` whose errors `note_main_step` has not found delivered."""
+        self._main_steps: list[str] = []
+        self._seen_before: dict[int, int] = {}
+        """For the other rows, the index of the first of `_main_steps` after the delivery."""
 
     def watch(self, future: asyncio.Future[Any], rows: set[int]) -> None:
         """Track a future that is about to end with an error. `rows` led to that error."""
         self._rows[future] = rows
         if isinstance(future, asyncio.Task):
             self._last_tasks.update(dict.fromkeys(rows, future))
+            self._unseen |= rows - self._seen_before.keys()
         # A subclass would not do, because the application's task factory chooses the class.
         future.exception = partial(self._exception, future)
         future.cancel = partial(self._cancel, future)
@@ -38,6 +44,19 @@ class TaskFailures:
             # `gather` fails with a cancelled task's error without calling its `exception()`.
             future.cancelled = partial(self._cancelled, future)
             future.add_done_callback(_mark_retrieved)
+
+    def note_main_step(self, name: str) -> None:
+        """Note a step of the body's main task, which may react to the errors collected so far."""
+        seen = {n for n in self._unseen if not getattr(self._last_tasks[n], internals.UNRETRIEVED)}
+        self._unseen -= seen
+        self._seen_before |= dict.fromkeys(seen, len(self._main_steps))
+        if self._seen_before:
+            self._main_steps.append(name)
+
+    def main_steps_after(self, causes: set[int]) -> list[str]:
+        """Return the main task's steps since the code has collected one of these failures."""
+        starts = [self._seen_before[n] for n in causes & self._seen_before.keys()]
+        return self._main_steps[min(starts) :] if starts else []
 
     def with_undelivered(self, causes: set[int]) -> set[int]:
         """Return the rows that ended the run, and the later failures that its code never got."""

@@ -181,7 +181,7 @@ async def test_a_stream_reaches_an_agent_that_has_just_moved_to_the_reader(size:
 
 
 @pytest.mark.runner(run=run_scenario)
-async def test_a_stream_reaches_a_local_agent_after_the_lease_was_in_doubt() -> None:
+async def test_a_stream_reaches_a_local_agent_after_the_lease_was_plain() -> None:
     async with VirtualCluster.local(3, **FAST) as cluster:
         await settle(*cluster.hosts.values())
         name = (await start(AgentCluster(cluster.loop, cluster))).name

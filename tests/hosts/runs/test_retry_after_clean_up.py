@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import suppress
+from itertools import product
 
 import pytest
 
@@ -66,6 +67,13 @@ async def in_sibling(fails):
         tasks.create_task(later())
 
 
+async def after_gather(fails):
+    for error in filter(None, await asyncio.gather(fails(), return_exceptions=True)):
+        if isinstance(error, Exception):
+            await step("release")
+            raise error
+
+
 async def refusal_of(run):
     with suppress(Exception):
         await run
@@ -77,8 +85,13 @@ async def refusal_of(run):
     return ""
 
 
-@pytest.mark.parametrize("fails", [charge, check])
-@pytest.mark.parametrize("handler", [in_except, in_finally, in_new_task, in_sibling])
+@pytest.mark.parametrize(
+    ("handler", "fails"),
+    [
+        *product([in_except, in_finally, in_new_task, in_sibling], [charge, check]),
+        (after_gather, charge),
+    ],
+)
 async def test_a_retry_must_name_a_step_and_repeats_it_under_a_new_id(handler, fails):
     async def body(_):
         await step("reserve")
@@ -93,7 +106,7 @@ async def test_a_retry_must_name_a_step_and_repeats_it_under_a_new_id(handler, f
         await one.run
     keys = {what: {k for e, k in zip(EFFECTS, KEYS, strict=True) if what in e} for what in EFFECTS}
     assert len(keys["reserve"]) == 2
-    assert len(keys.get("charge", "1")) == 1  # its failed attempt may have had an effect
+    assert fails is check or len(keys["charge"]) == 2  # its first effect may be taken back too
 
 
 @pytest.mark.parametrize(("fails", "name"), [(charge, "charge"), (check, "release")])
@@ -192,8 +205,27 @@ async def only_waits(fails):
         await quorate.sleep(1)
 
 
+async def awaited_later(fails):
+    task = asyncio.create_task(fails())
+    await quorate.sleep(2)
+    await step("pack")
+    await task
+
+
+async def sibling_goes_on(fails):
+    async def pack():
+        await quorate.sleep(2)
+        await step("pack")
+
+    error, _ = await asyncio.gather(fails(), pack(), return_exceptions=True)
+    if isinstance(error, Exception):
+        raise error
+
+
 @pytest.mark.parametrize("fails", [charge, check])
-@pytest.mark.parametrize("body", [earlier_failure, inside_a_handler, undone, only_waits])
+@pytest.mark.parametrize(
+    "body", [earlier_failure, inside_a_handler, undone, only_waits, awaited_later, sibling_goes_on]
+)
 async def test_other_steps_of_handlers_do_not_refuse_a_retry(body, fails):
     async with stage(1) as one:
         await one.start(lambda _: body(fails))
@@ -250,6 +282,31 @@ async def test_a_child_with_other_arguments_is_a_new_child(call, slots):
         assert len(one.run.describe()["children"]) == len(set(slots))
 
 
+class Licence(quorate.Agent):
+    async def grant(self, expires):
+        await self.state.put("expires", expires)
+        return expires
+
+    @quorate.durable
+    async def order(self, expires):
+        await charge()
+        return expires
+
+
+@pytest.mark.parametrize("method", ["grant", "order"])
+async def test_a_corrected_time_makes_a_new_call(method):
+    async def body(agent):
+        call = getattr(agent.agents.get(Licence, "licence"), method)
+        expires = await call(expires=2030 if CODE["is_fixed"] else 2020)
+        await charge()
+        return expires
+
+    async with stage(1) as one:
+        await one.start(body)
+        assert not await refusal_of(one.run)
+        assert await one.run == 2030
+
+
 @pytest.mark.parametrize("in_step", [False, True])
 async def test_the_id_of_a_failed_child_is_refused_for_other_arguments(in_step):
     def call(me, slot):
@@ -286,7 +343,7 @@ NAMES_A_STEP = test_a_retry_must_name_a_step_and_repeats_it_under_a_new_id
             {"retried_by": "parent"},
         ),
         (
-            (Link, "matches", lambda *_: True),
+            (Link, "matches", lambda *_, **__: True),
             test_a_child_with_other_arguments_is_a_new_child,
             {"call": lambda me, slot: me.body(slot), "slots": "ab"},
         ),
