@@ -823,8 +823,6 @@ class Host(Client, PublicApi):
             hand_over: Whether to hand over clients, agents, leases and leadership. Pass False when
                 all hosts stop together. Running steps are then interrupted, and handlers get 5 s.
         """
-        if self._runtime is not None:
-            drop_holds(self._runtime.group)
         await self._bring(lambda: self._stop(graceful=self.state == "running", hand_over=hand_over))
 
     async def kill(self) -> None:
@@ -842,6 +840,7 @@ class Host(Client, PublicApi):
         if runtime is None or self.state in ("new", "stopped"):
             await stop()
         else:
+            drop_holds(runtime.group)
             await runtime.own_loop.bring(stop)
 
     async def _stop(self, *, graceful: bool, hand_over: bool = False) -> None:
