@@ -20,6 +20,7 @@ from quorate.core.values.typed.type_hints import call_signature
 from quorate.hosts.agents.model.blocking import BLOCKING, PoolOptions
 from quorate.hosts.agents.model.crashes import CRASHES_MIN
 from quorate.hosts.agents.model.durable import DURABLE, RunPolicy, as_start, manner_of
+from quorate.hosts.agents.model.envelope import UNDO_WAITS
 from quorate.hosts.agents.model.former_names import (
     KIND_BYTES_MAX,
     former_kinds_of,
@@ -161,7 +162,9 @@ class AgentClass:
         if found is None:
             names = self.current_methods()
             hint = did_you_mean(name, names, f"it has {', '.join(names)}")
-            raise UsageError(f"agents of class {self.kind!r} have no method {name!r}; {hint}")
+            error = UsageError(f"agents of class {self.kind!r} have no method {name!r}; {hint}")
+            vars(error)[UNDO_WAITS] = True  # it is a proxy's `AttributeError`
+            raise error
         return found
 
     def check_version(self, version: int) -> None:

@@ -350,7 +350,7 @@ def _more_of(error: QuorateError) -> dict[str, Any]:
         return {IS_TIMEOUT: True, "classes": classes}
     if isinstance(error, OverloadTimeout | BreakerTimeout):
         return {IS_TIMEOUT: True}
-    return {}
+    return {UNDO_WAITS: True} if vars(error).get(UNDO_WAITS) else {}
 
 
 def error_of(parts: list[Any], depth: int = 0) -> QuorateError:

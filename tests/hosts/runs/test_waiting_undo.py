@@ -49,6 +49,8 @@ class Shop(quorate.Agent):
         await HERE[label](self)
         return await quorate.step("ship", note, f"ship {label}")
 
+    async def ping(self): ...
+
     @quorate.durable
     async def order(self, label):
         return await self._order(label)
@@ -75,7 +77,13 @@ def in_step(function, error):
     return lambda _: quorate.step("label", function, error)
 
 
+def with_typo(shop):
+    return getattr(shop.agents.get("shop"), "ping" if HERE["is_fixed"] else "pong")()
+
+
 WAITING = {
+    "missing method": with_typo,
+    "missing method in a step": lambda shop: quorate.step("label", lambda: with_typo(shop)),
     "body": lambda _: fail(KeyError()),
     "import": lambda _: fail(ModuleNotFoundError()),
     "step": in_step(fail, NameError()),
