@@ -135,7 +135,7 @@ async def test_a_method_and_its_arguments_instead_of_a_call(tmp_path: Path) -> N
                 await runs.start(Account.pay, 1)
             with pytest.raises(TypeError, match=r"runs.schedule\(\) takes a call on an agent"):
                 await runs.schedule("daily", Account.pay, 1, every=60)
-        with pytest.raises(quorate.StepsChanged, match=r'write quorate.step\("name", function'):
+        with pytest.raises(TypeError, match=r'write quorate.step\("name", function'):
             await host.agents.get(Account, "ann").pay_without_a_name()
 
 
