@@ -183,6 +183,8 @@ class Activation:
     _was_replaced: bool = False
     stop_reason: str | None = None
     """Set once the agent has asked to stop after its current turn."""
+    _lasting_stop_reason: str | None = None
+    """The same, if code outside a turn has asked, so that no rollback takes it back."""
 
     name: str = field(init=False)
     life: int = field(init=False)
@@ -426,7 +428,7 @@ class Activation:
         self.last_active = self.host.now()
         turn = self.turn
         if error is not None and turn is not None and turn.earlier_commit is not None:
-            self.roll_back(turn)  # now, because `state.local` is undone newest first
+            self.roll_back(turn, error)  # now, because `state.local` is undone newest first
             self._stop(turn, error)
 
     async def wait_for_ownership(self, turn: Turn) -> float:
@@ -464,24 +466,24 @@ class Activation:
         self.commits += 1
         self.commits_s = (*self.commits_s[1:], self.host.now() - began)
 
-    def roll_back(self, turn: Turn) -> None:
-        """Discard the changes of a turn."""
+    def roll_back(self, turn: Turn, error: object) -> None:
+        """Discard the changes of a turn that has failed with `error`."""
         if turn.buffer is not None:
             turn.buffer.rollback()
-        turn.take_back()
+        is_refused = isinstance(error, QuorateError) and error.outcome == "not_applied"
+        turn.take_back(may_have_committed=turn.phase in (COMMITTING, COMMITTED) and not is_refused)
 
-    def on_rollback(self, undo: Callable[[], object]) -> None:
-        """Have `undo` called if the running code is a turn of this agent, and that turn fails."""
+    def undoing_turn(self) -> Turn | None:
+        """Return the turn of this agent whose failure takes back what the running code does."""
         turn = current_turn.get()
-        if turn is not None and turn is self.turn and turn.can_write:
-            turn.on_rollback(undo)
+        return turn if turn is not None and turn is self.turn and turn.can_write else None
 
     def request_stop(self, reason: str) -> None:
         """Stop after the current turn, unless this turn asks for that and then fails."""
         earlier_reason = self.stop_reason
 
         def undo() -> None:
-            self.stop_reason = earlier_reason
+            self.stop_reason = self._lasting_stop_reason if earlier_reason is None else earlier_reason
             warn_once(
                 ("stop before an error", self.cls.kind),
                 f"agent {self.name!r}: a turn failed after self.stop(), so the agent keeps "
@@ -489,7 +491,10 @@ class Activation:
             )
 
         self.stop_reason = reason
-        self.on_rollback(undo)
+        if turn := self.undoing_turn():
+            turn.on_rollback(undo, even_in_doubt=True)  # a stop deletes the state for good
+        else:
+            self._lasting_stop_reason = reason
 
     def end_message(self, message: Message, ok: bool, value: object) -> None:
         """Report the outcome of a message. A tell that has failed becomes a dead letter."""

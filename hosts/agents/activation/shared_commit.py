@@ -276,15 +276,15 @@ class SharedCommit:
         activation.on_commit_ended(copy(self.error))
         self.buffer.rollback()  # the running turn now reads the stored values
         if error is not None:
-            for turn in reversed(self.outcomes):
-                turn.take_back()
+            for turn, (ok, _) in reversed(self.outcomes.items()):
+                has_writes = ok and cast(TurnBuffer, turn.buffer).has_writes
+                turn.stopped = copy(error if has_writes else self.error)
+                turn.take_back(may_have_committed=has_writes and error.outcome != "not_applied")
         activation.outbox.drain()  # first, or a caller with a reply could overtake those messages
         for turn, (ok, value) in self.outcomes.items():
             turn.advance(ENDED)
             if error is None:
                 activation.reply(turn.message, ok, value)
             else:
-                has_writes = ok and cast(TurnBuffer, turn.buffer).has_writes
-                turn.stopped = copy(error if has_writes else self.error)
                 activation.reply(turn.message, False, label_error(turn, turn.stopped))
         self.outcomes = {}  # the turns refer back to this object

@@ -97,7 +97,7 @@ async def run_exclusive(
             _break_off(activation, turn, error)
             raise
         label_error(turn, value)
-        activation.roll_back(turn)
+        activation.roll_back(turn, value)
     finally:
         if turn.earlier_commit is not None:
             call_context.set(None)
@@ -154,7 +154,7 @@ def _break_off(activation: Activation, turn: Turn, error: BaseException) -> None
     activation.host.running.pop(activation, None)
     if isinstance(error, GeneratorExit):
         return  # the loop is closed, so there is nobody to notify
-    activation.roll_back(turn)
+    activation.roll_back(turn, error)
     turn.close()
     activation.turn = None
     if activation.status in OVER:

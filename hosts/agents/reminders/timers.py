@@ -19,7 +19,7 @@ from quorate.core.telemetry.usage_warnings import is_library, warn_once
 from quorate.core.values.value_checks import zero_if_passed
 from quorate.hosts.agents.model.lifecycle import Status
 from quorate.hosts.agents.model.log_context import working
-from quorate.hosts.agents.model.turn import current_turn
+from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.reminders.due_times import check_seconds
 from quorate.hosts.agents.reminders.retries import describe_error
 
@@ -49,6 +49,8 @@ class Timer:
     planned: clock.Timer | None = None
     turns: int = 0
     over: bool = False
+    can_be_restored: bool = True
+    """False once it was cancelled by code that no rollback takes back."""
 
     def cancel(self) -> None:
         """Stop the timer, so that none of its turns starts afterwards. Safe to call twice."""
@@ -101,7 +103,8 @@ class Timers:
         made = Timer(self, activation, work, self._now() + first_s, every, carried)
         own[made] = None
         self._counts["set"] += 1
-        _on_rollback(activation, partial(self._take_back, made))
+        if turn := _undoing_turn(activation):
+            turn.on_rollback(partial(self._take_back, made))
         turn = current_turn.get()
         if turn is not None and turn.activation is activation and turn.commit_ahead is not None:
             activation.outbox.put(turn, partial(self._release, made))
@@ -109,11 +112,9 @@ class Timers:
             self._plan(made)
         return made
 
-    def _release(self, timer: Timer, error: QuorateError | None) -> None:
-        """Start a timer that has waited for the commit of earlier turns, unless that has failed."""
-        if error is not None:
-            self.end(timer)
-        elif not timer.over:
+    def _release(self, timer: Timer, _: QuorateError | None) -> None:
+        """Start a timer that has waited for an earlier commit, unless it was taken back."""
+        if not timer.over:
             self._plan(timer)
 
     def _take_back(self, timer: Timer) -> None:
@@ -129,14 +130,16 @@ class Timers:
 
     def cancel(self, timer: Timer) -> None:
         """End a timer, which continues if the running turn of its agent fails."""
-        if not timer.over:
-            is_planned = timer.planned is not None
-            _on_rollback(timer.activation, partial(self._restore, timer, is_planned=is_planned))
-            self.end(timer)
+        turn = _undoing_turn(timer.activation)
+        if turn is None:
+            timer.can_be_restored = False
+        elif not timer.over:
+            turn.on_rollback(partial(self._restore, timer, is_planned=timer.planned is not None))
+        self.end(timer)
 
     def _restore(self, timer: Timer, *, is_planned: bool) -> None:
         """Undo `cancel`. A timer that was not planned has a turn that is waiting or running."""
-        if self._stopped or timer.activation.is_fenced:
+        if self._stopped or timer.activation.is_fenced or not timer.can_be_restored:
             return
         timer.over = False
         self._of.setdefault(timer.activation, {})[timer] = None
@@ -233,14 +236,13 @@ class Timers:
         }
 
 
-def _on_rollback(activation: Activation, undo: Callable[[], object]) -> None:
-    """Undo a change of the timers if its turn fails, unless that is the turn of a timer.
+def _undoing_turn(activation: Activation) -> Turn | None:
+    """Return the turn whose failure undoes a change of the timers. A timer's turn undoes none.
 
     Nobody repeats such a turn, so one failure would end a timer that sets itself again.
     """
-    turn = activation.turn
-    if turn is not None and (turn.message.kind, turn.message.method) != ("call", LABEL):
-        activation.on_rollback(undo)
+    turn = activation.undoing_turn()
+    return turn if turn and (turn.message.kind, turn.message.method) != ("call", LABEL) else None
 
 
 def _check(what: str, value: float | None, least_s: float) -> None:

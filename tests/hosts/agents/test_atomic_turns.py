@@ -11,6 +11,7 @@ from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.messaging import calls
 from quorate.hosts.agents.model.turn import Turn
 from quorate.hosts.agents.reminders import timers
+from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.api import agent_service
 from quorate.hosts.queues import queue as queue_module
 from tests.async_tests import run_test
@@ -248,10 +249,87 @@ async def test_a_failed_turn_neither_stops_its_agent_nor_changes_its_timers(size
 
 @pytest.mark.parametrize("failure", ["raises", "commit", "shared commit"])
 def test_injected_bug_a_failed_turn_is_not_taken_back(failure, monkeypatch):
-    monkeypatch.setattr(Turn, "take_back", lambda _: None)
+    monkeypatch.setattr(Turn, "take_back", lambda *_, **__: None)
     test = test_a_failed_turn_neither_stops_its_agent_nor_changes_its_timers
     with pytest.raises(AssertionError):
         run_test(test, size=1, failure=failure)
+
+
+@pytest.mark.parametrize("cls", [Desk, SharingDesk])
+@pytest.mark.parametrize("failure", ["no answer", "interrupted"])
+async def test_a_turn_that_may_have_committed_keeps_its_timers_and_its_agent(cls, failure):
+    async def start_ticker(desk, _):
+        desk.ticker = desk.timer(tick, every=1000)
+
+    async def act(desk, _):
+        desk.ticker.cancel()
+        desk.timer(lambda: seen.append(desk.ticker.over), after=10)
+        await desk.visit()
+        await desk.stop()
+
+    commit = TurnBuffer.commit
+
+    async def lose_answer(*args):
+        await commit(*args)
+        if failure == "interrupted":
+            await pause(1000)
+        raise quorate.OutcomeUnknown("no answer")
+
+    async with desk_on(1, cls) as (_, desk):
+        await run_turn(desk, start_ticker)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(TurnBuffer, "commit", lose_answer)
+            patch.setattr(cls, "turn_timeout_s", 2)
+            script[:] = [act]
+            ahead = [desk.visit()] if cls is SharingDesk else []  # the timer waits for its commit
+            calls = *ahead, desk.act()
+            *_, failed = await asyncio.gather(*calls, return_exceptions=True)
+        assert isinstance(failed, quorate.OutcomeUnknown)
+        await pause(11)
+        assert (seen, await desk.visits()) == ([True], 2 + len(ahead))
+
+
+async def test_an_unknown_outcome_that_the_method_raises_takes_its_timers_back():
+    async def act(desk, _):
+        desk.timer(tick, after=1)
+        raise quorate.OutcomeUnknown("of an ask")
+
+    async with desk_on(1) as (_, desk):
+        with pytest.raises(quorate.OutcomeUnknown):
+            await run_turn(desk, act)
+        await pause(2)
+        assert not seen
+
+
+@pytest.mark.parametrize("change", ["cancel", "stop"])
+async def test_a_failed_turn_does_not_take_back_what_a_background_task_did(change):
+    async def apply(desk):
+        if change == "stop":
+            await desk.stop()
+        else:
+            desk.ticker.cancel()
+
+    async def start(desk, _):
+        async def apply_later():
+            await desk.go.wait()
+            await apply(desk)
+
+        desk.go = asyncio.Event()
+        desk.ticker = desk.timer(tick, after=10)
+        tasks.append(asyncio.create_task(apply_later()))
+
+    async def act(desk, _):
+        await apply(desk)
+        desk.go.set()
+        await pause(1)
+        raise ValueError("declined")
+
+    async with desk_on(1) as (_, desk):
+        await run_turn(desk, start)
+        with pytest.raises(ValueError, match="declined"):
+            await run_turn(desk, act)
+        await pause(11)
+        assert (seen, await desk.visits()) == ([], 0 if change == "stop" else 1)
 
 
 async def test_a_timer_that_sets_itself_again_outlasts_a_failure():
@@ -269,7 +347,7 @@ async def test_a_timer_that_sets_itself_again_outlasts_a_failure():
 
 
 def test_injected_bug_a_failure_ends_a_timer_that_sets_itself_again(monkeypatch):
-    monkeypatch.setattr(timers, "_on_rollback", Activation.on_rollback)
+    monkeypatch.setattr(timers, "_undoing_turn", Activation.undoing_turn)
     with pytest.raises(AssertionError):
         run_test(test_a_timer_that_sets_itself_again_outlasts_a_failure)
 

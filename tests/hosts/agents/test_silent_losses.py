@@ -260,7 +260,7 @@ async def test_only_a_reader_that_misses_items_discards_writes(usage_log, method
             {"is_replaced": True},
         ),
         (
-            (Turn, "take_back", lambda _: None),
+            (Turn, "take_back", lambda *_, **__: None),
             test_an_error_after_a_stop_warns_that_the_agent_stays,
             {"writes": True, "raises": True},
         ),
