@@ -231,11 +231,14 @@ class Calls:
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
         options: dict[str, Any] | None,
+        *,
+        is_relayed: bool = False,
     ) -> OutgoingMessage | None:
         """Send a one-way message, and return it if this host keeps it as a plain tell.
 
         Raises `UsageError`, `Stopped`, or `Overloaded` if that is known immediately. A later
-        failure produces a dead letter.
+        failure produces a dead letter. So does `MailboxFull` if the tell `is_relayed` for a client,
+        whose own call has already returned.
         """
         if method in self._classes.checked:
             method = self._methods.check(target, method, args, kwargs, options)
@@ -250,7 +253,12 @@ class Calls:
         if delivery is None:
             self.kept.adopt(message)
         if self.own_loop.is_free():
-            self._send(message)
+            try:
+                self._send(message)
+            except MailboxFull as error:
+                if is_relayed:
+                    self._on_dead(target, message, str(error))
+                raise
         else:  # called from another thread, which cannot tell whether the outbox is still open
             message.held_in = current_turn.get()
             self.own_loop.call_soon(partial(self._send_deferred, message))

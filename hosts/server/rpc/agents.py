@@ -9,7 +9,7 @@ from typing import Any, Final, TypedDict
 
 from quorate.core.calls.pagination import ALL_ROWS, PageBudget
 from quorate.core.calls.retry import Retry
-from quorate.core.errors import MailboxFull, UnknownClass, Unsupported, UsageError
+from quorate.core.errors import UnknownClass, Unsupported, UsageError
 from quorate.core.group import fingerprints
 from quorate.core.machine.commands import Policy
 from quorate.core.system.tasks import retrieve_error
@@ -31,7 +31,6 @@ from quorate.hosts.agents.model.message import (
     RETRY_ID,
     WAIT_S,
 )
-from quorate.hosts.agents.model.message import Message as AgentMessage
 from quorate.hosts.agents.model.names import check_name
 from quorate.hosts.agents.model.signatures import PASS_THROUGH
 from quorate.hosts.api.agents import Agents
@@ -138,11 +137,7 @@ async def tell(call: Call, message: Message) -> bool:
     parts = call.host.runtime.agents.parts
     if OWNER in options and RECEIPT in options:
         return await parts.calls.store_tell(name, method, args, kwargs, options)
-    try:
-        sent = parts.calls.tell(name, method, args, kwargs, options)
-    except MailboxFull as error:  # the client's `tell` has already returned
-        parts.dead_letters.add(name, AgentMessage("tell", method), str(error))
-        raise
+    sent = parts.calls.tell(name, method, args, kwargs, options, is_relayed=True)
     if sent is None or not keeps_tells(call.client.release):
         return False
     return call.connection.tells.follow(call.request.id, sent)
