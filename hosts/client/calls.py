@@ -13,7 +13,7 @@ from typing import Any, Final, cast
 
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.calls.retry import Backoff, Retry
-from quorate.core.errors import MailboxFull, OutcomeUnknown, Overloaded, QuorateError
+from quorate.core.errors import MailboxFull, OutcomeUnknown, Overloaded, QuorateError, UsageError
 from quorate.core.group import fingerprints
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.system.fence import Fence
@@ -27,6 +27,7 @@ from quorate.hosts.agents.messaging.fenced_asks import begin_ask, follow_ask
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.proxy_types import (
     KNOWN,
+    NO_TYPE_INFO,
     Args,
     Named,
     ProxyTypeInfo,
@@ -45,6 +46,7 @@ from quorate.hosts.agents.model.durable_message import RETRY, WHY_CHARS_MAX, ret
 from quorate.hosts.agents.model.envelope import decode_call, encode_call
 from quorate.hosts.agents.model.generators import STREAM
 from quorate.hosts.agents.model.message import (
+    MIN_VERSION,
     PATIENT,
     RECEIPT,
     TELL_KEPT_S,
@@ -63,6 +65,8 @@ Call = tuple[str, str, Args, Named, "Named | None"]
 """(agent, method, args, kwargs, options)"""
 NO_RETRY: Final = Retry(1)
 LETTERS_AT_ONCE: Final = 64
+RETRIED_OPTIONS: Final = ("consistency", "priority", MIN_VERSION)
+"""The options that the retry of a dead letter repeats."""
 
 
 class RemoteAsk:
@@ -218,7 +222,8 @@ class RemoteCalls:
             self._link.spawn(self._send_owned(exchange, message, starting))
         if name == "agents.tell":
             has_own_id = "request_id" in travel
-            tell = PendingTell("", target, method, body, travel, NO_RETRY, None, has_own_id)
+            kept = travel if starting is None else {**travel, KNOWN: known}
+            tell = PendingTell("", target, method, body, kept, NO_RETRY, None, has_own_id)
             self._watch(exchange, tell, is_plain=not ("delivery" in options or RECEIPT in options))
         return exchange, known.signature
 
@@ -345,11 +350,9 @@ class RemoteCalls:
 
     async def _keep_dead(self, tell: PendingTell, error: QuorateError) -> None:
         """Hand the message to the cluster's list of dead letters."""
-        link, target, options = self._link, tell.target, tell.options
+        link, target = self._link, tell.target
         id_ = f"{next(self._letter_numbers):030x}"
-        call = tell.method, tell.body, options.get("consistency"), retry_fields(tell.retry)
         why = writable(str(error)[:WHY_CHARS_MAX])
-        request_id = options["request_id"] if tell.has_own_id else ""
         backoff = Backoff(
             UNDELIVERED_FIRST_S, max_s=UNDELIVERED_MAX_S, gives_up=lambda _: link.closed
         )
@@ -357,13 +360,30 @@ class RemoteCalls:
             while True:
                 async with backoff:
                     with tracing.resumed(tell.carried, ""):
-                        await link.change(
-                            "agents.keep_dead", link.timeout_s, id_, target, call, why, request_id
-                        )
+                        await self._send_dead(id_, tell, why)
                     return
         except QuorateError as refusal:
             log.warning(
                 "the message to agent %r could not be stored as a dead letter: %s", target, refusal
+            )
+
+    async def _send_dead(self, id_: str, tell: PendingTell, why: str) -> None:
+        link = self._link
+        options = {name: tell.options[name] for name in RETRIED_OPTIONS if name in tell.options}
+        if tell.has_own_id:
+            options["request_id"] = tell.options["request_id"]
+        starting: StartOptions | None = tell.options.get(KNOWN, NO_TYPE_INFO).starts
+        retry = retry_fields(tell.retry)
+        try:
+            until = self._now() + link.timeout_s
+            words = starting and (starting.at_once() or await starting(until))
+            message = tell.target, tell.method, tell.body, options, words
+            await link.change("agents.keep_dead_tell", link.timeout_s, id_, message, retry, why)
+        except UsageError:  # a host of the previous release, or start options that are invalid
+            call = tell.method, tell.body, options.get("consistency"), retry
+            request_id = options.get("request_id", "")
+            await link.change(
+                "agents.keep_dead", link.timeout_s, id_, tell.target, call, why, request_id
             )
 
     # --- shutdown ---------------------------------------------------------------------------------

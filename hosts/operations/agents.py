@@ -50,6 +50,7 @@ CLIENT_CALLS = (
     ClientCall("agents.tell", writes=True),
     ClientCall("agents.stream", writes=True),
     ClientCall("agents.keep_dead", writes=True),
+    ClientCall("agents.keep_dead_tell", writes=True),
     ClientCall("agents.whereis"),
     ClientCall("agents.list", handler="agents:page"),
 )

@@ -34,7 +34,7 @@ LOGGED_FIELDS: Final = (
 
 DATA_WRITES: Final = re.compile(
     r"""(api\.)?( kv\.(put|delete) | leases\.\w+ | group\.propose | stores?\.(put|delete|change)
-    | agents\.(start|stop|call|ask|tell|stream|update_meta|keep_dead)
+    | agents\.(start|stop|call|ask|tell|stream|update_meta|keep_dead|keep_dead_tell)
     | (jobs|queues|topics?)\.(put|put_many|publish|take|exchange|report|settle)
     | (queues|topics)\.(done|fail|extend|release) | runs?\.(start|start_keyed|send) )""",
     re.VERBOSE,

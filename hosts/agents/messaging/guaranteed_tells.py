@@ -467,7 +467,7 @@ class GuaranteedSender(TaskOwner):
         return self._dead_letters.keep(dead, tell.body, partial(self._put, tell))
 
     async def keep_for_client(
-        self, target: str, durable: DurableMessage, id_: str, request_id: str
+        self, target: str, durable: DurableMessage, id_: str, options: Named
     ) -> None:
         """Store a client's tell that ran out of attempts as a dead letter.
 
@@ -477,22 +477,23 @@ class GuaranteedSender(TaskOwner):
             target: The name of the agent.
             durable: The message, with the reason.
             id_: Makes a retry of this call harmless. Its last digits sort a client's letters.
-            request_id: The request ID that the program gave, if any.
+            options: The options of the tell. A request ID is one that the program gave.
 
         Raises:
             Unavailable: The group cannot be reached.
         """
         self._group.failures.totals["messages"] += 1  # the client has logged it
-        if request_id or len(durable.body) > STORED_BYTES_MAX:
-            options = {"request_id": request_id} if request_id else {}
-            options |= {"consistency": durable.level} if durable.level else {}
+        if "request_id" in options or len(durable.body) + len(durable.start) > STORED_BYTES_MAX:
+            options = {name: value for name, value in options.items() if name != CALLER}
             retry = Retry(
                 durable.tries, delay=durable.delay_ms / 1000, delay_max=durable.delay_max_ms / 1000
             )
             tell = PendingTell("", target, durable.method, durable.body, options, retry)
             self._keep_dead(tell, durable.sender, durable.why)
             return
-        key = f"{target}*client*{id_[-8:].encode().hex()}{letter_id(id_)}"
+        priority = options.get("priority", "normal")  # each has its own line, as in `key_of`
+        line = "client" if priority == "normal" else f"client.{priority}"
+        key = f"{target}*{line}*{id_[-8:].encode().hex()}{letter_id(id_)}"
         record = self._directory.peek(target)
         command = commands.txn(
             [still_absent(key, AGENT_MESSAGES)],
@@ -503,7 +504,7 @@ class GuaranteedSender(TaskOwner):
                 ),
             ],
         )
-        size_bytes = len(durable.body) + len(durable.why)
+        size_bytes = len(durable.body) + len(durable.start) + len(durable.why)
         what = f"keep a dead letter for agent {target!r}"
         await propose_or_raise(self._group, command, size_bytes, None, what)
 

@@ -139,7 +139,7 @@ class StoredDeadLetters:
         record, message = dead
         key = record.key
         kind = hook_of(key, message) or "tell"
-        sender = "client" if line_of(key).endswith("*client*") else message.sender
+        sender = "client" if "*client" in line_of(key) else message.sender
         at = self._group.time.to_wall_ms(message.at_ms) / 1000
         letter = DeadLetter(at, target_of(key), message.method, kind, sender, message.why)
         # A periodic reminder rewrites its letter. Others get a new ID each time they fail.

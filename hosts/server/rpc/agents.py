@@ -5,6 +5,7 @@ classes that are registered on the hosts can be started, as in the rest of the a
 """
 
 import asyncio
+from contextlib import suppress
 from typing import Any, Final, TypedDict
 
 from quorate.core.calls.pagination import ALL_ROWS, PageBudget
@@ -25,6 +26,7 @@ from quorate.hosts.agents.model.generators import STREAM
 from quorate.hosts.agents.model.message import (
     FOLLOWS,
     IMPLICIT,
+    MIN_VERSION,
     OWNER,
     PATIENT,
     RECEIPT,
@@ -34,6 +36,7 @@ from quorate.hosts.agents.model.message import (
 from quorate.hosts.agents.model.names import check_name
 from quorate.hosts.agents.model.signatures import PASS_THROUGH
 from quorate.hosts.api.agents import Agents
+from quorate.hosts.api.stored_starts import encode_start
 from quorate.hosts.client.frames import PATIENT_OPTION, keeps_tells
 from quorate.hosts.server.rpc.call import Call
 
@@ -151,17 +154,36 @@ async def keep_dead(
     why: str,
     request_id: str,
 ) -> None:
-    method, body, level, (tries, delay_ms, max_ms, on) = message
+    """Like `keep_dead_tell`, in the form of the previous release."""
+    method, body, level, retry = message
     given = {"consistency": level, "request_id": request_id}
-    opened(call, (name, method, body, {key: one for key, one in given.items() if one}, None))
+    tell: Message = name, method, body, {key: one for key, one in given.items() if one}, None
+    await keep_dead_tell(call, id_, tell, retry, why)
+
+
+async def keep_dead_tell(
+    call: Call, id_: str, message: Message, retry: tuple[int, int, int, str], why: str
+) -> None:
+    """Keep a tell that the client has given up on, with all that its retry needs."""
+    name, method, body, _, words = message
+    *_, options = opened(call, message)
+    tries, delay_ms, max_ms, on = retry
     Retry(tries, delay=delay_ms, delay_max=max_ms)  # Validates the retry settings.
     group, why = call.host.runtime.group, why[:WHY_CHARS_MAX] or "unknown"
     dead = DurableMessage(
-        *(group.time.now_ms(), group.host_id, "client", 0, method, body, level),
-        *(tries, delay_ms, max_ms, why, tracing.capture(), on[:METHOD_CHARS_MAX]),
+        *(group.time.now_ms(), group.host_id, "client", 0, method, body),
+        *(options.get("consistency"), tries, delay_ms, max_ms, why, tracing.capture()),
+        on=on[:METHOD_CHARS_MAX],
+        min_version=options.get(MIN_VERSION, 0),
+        options={"priority": options["priority"]} if "priority" in options else None,
     )
+    if words is not None:
+        kind, start = words
+        with suppress(UnknownClass):  # a deploy may bring the class before the retry
+            kind = await _kind(call.host.agents, kind, call.left_s)
+        dead = dead._replace(start=encode_start(kind, start))
     guaranteed = call.host.runtime.agents.parts.calls.guaranteed
-    await guaranteed.keep_for_client(name, dead, id_, request_id)
+    await guaranteed.keep_for_client(name, dead, id_, options)
 
 
 async def dead_letters(call: Call, name: str | None) -> list[tuple[Any, ...]]:
