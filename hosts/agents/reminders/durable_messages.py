@@ -197,9 +197,9 @@ class DurableMessages(Deliveries):
         if message.is_awaited and not delivery.running:
             self.schedule.again(delivery, self.now_ms() + AWAITED_MS)
         delivery.follows = str(line.queued[-1].key) if line.queued else ""
+        delivery.options = message.options or {}
         if message.sender or message.is_default:
             delivery.method = message.method
-            delivery.options = message.options or {}
         else:  # the handlers of topics get one message at a time
             line.window = 1
         line.queued.append(delivery)
