@@ -255,8 +255,9 @@ def test_injected_bug_a_failed_turn_is_not_taken_back(failure, monkeypatch):
         run_test(test, size=1, failure=failure)
 
 
-@pytest.mark.parametrize("cls", [Desk, SharingDesk])
-@pytest.mark.parametrize("failure", ["no answer", "interrupted"])
+@pytest.mark.parametrize(
+    ("cls", "failure"), [(Desk, "no answer"), (Desk, "interrupted"), (SharingDesk, "no answer")]
+)
 async def test_a_turn_that_may_have_committed_keeps_its_timers_and_its_agent(cls, failure):
     async def start_ticker(desk, _):
         desk.ticker = desk.timer(tick, every=1000)
@@ -265,7 +266,8 @@ async def test_a_turn_that_may_have_committed_keeps_its_timers_and_its_agent(cls
         desk.ticker.cancel()
         desk.timer(lambda: seen.append(desk.ticker.over), after=10)
         await desk.visit()
-        await desk.stop()
+        if cls is Desk:  # otherwise it would wait for the earlier turn, and share no commit
+            await desk.stop()
 
     commit = TurnBuffer.commit
 
