@@ -419,8 +419,7 @@ class ClusterLink:
 
     async def _finish(self, old: Connection, carrying: list[asyncio.Task[Any]]) -> None:
         if self._calls_on(old) or old.tells:
-            grace_s = old.grace_s + self._dialler.silence_s
-            lasting = self._while_it_answers(old) if old.successor else asyncio.sleep(grace_s)
+            lasting = self._while_it_answers(old) if old.successor else self._during_grace(old)
             carrying = [*carrying, self.spawn(self._until_answered(old)), self.spawn(lasting)]
             await asyncio.wait(carrying, return_when=asyncio.FIRST_COMPLETED)
         await cancel_and_wait(carrying)
@@ -431,6 +430,11 @@ class ClusterLink:
             await asyncio.wait(calls)
         if old.tells:
             await old.tells_ended.wait()
+
+    async def _during_grace(self, old: Connection) -> None:
+        await asyncio.sleep(old.grace_s + self._dialler.silence_s)
+        if old.grace_s and old.tells:  # the host's agents get longer to finish than its calls
+            await self._while_it_answers(old)
 
     async def _while_it_answers(self, old: Connection) -> None:
         """Keep a connection open for its remaining calls, and return if its host falls silent."""

@@ -45,6 +45,8 @@ CONNECTIONS_MAX = 1024
 TICK_S = 10.0
 TOKENS_TICK_S = 0.5
 SHUTDOWN_S = 1.0
+LAST_REPORTS_S = 0.3
+"""A drained server waits this long for its clients, which is a few polls of `TellReports`."""
 LINGER_S = 0.25
 """A draining server waits this long for one more request on the connections that are idle."""
 DRAIN_POLL_S = 0.01
@@ -152,6 +154,9 @@ class AdminServer:
         await cancel_and_wait([self._announcing])
         self._ticking.cancel()
         self._reloading.cancel()
+        if self.app[CLIENT_CONNECTIONS].is_closing and (clients := self.app[endpoint.CLIENTS]):
+            # They have yet to learn of the tells that have just ended or left with their agents.
+            await asyncio.wait(clients, timeout=LAST_REPORTS_S)
         await self.listener.close()
         for task in list(self.app[streams.OPEN]):
             task.cancel()

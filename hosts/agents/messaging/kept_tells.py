@@ -107,6 +107,11 @@ class KeptTells:
         if self._timer is NO_TIMER:
             self._timer = self._context.group.scheduler.call_later(CHECK_S, self._check)
 
+    def is_elsewhere(self, tell: Message) -> bool:
+        """Return whether a tell is on another host, which can still be reached."""
+        sent = self.sent.get(tell.id)
+        return sent is not None and sent is tell and self._context.reaches(sent.peer)
+
     def take(self, id_: int) -> OutgoingMessage | None:
         """Remove and return a tell that is no longer on another host, unless it was given up."""
         tell = self.sent.pop(id_, None)

@@ -81,6 +81,7 @@ class CallHandler:
         self.tells = TellReports(
             lambda ids: self.send(frames.TOLD, NOTICE, ids, always=True),
             lambda: host.runtime.agents.parts.activations.context.departure.is_stopping,
+            lambda tell: host.runtime.agents.parts.calls.kept.is_elsewhere(tell),
         )
         self._open: dict[int, Call] = {}
         self._unsent: deque[frames.Reply] = deque()
@@ -167,7 +168,8 @@ class CallHandler:
         """
         self._tell_addresses(other_addresses(self.host))
         self.send(frames.LEAVING, NOTICE, float(grace_s))
-        await asyncio.gather(asyncio.sleep(LEAVE_S), self.tells.finish(grace_s))
+        await asyncio.gather(asyncio.sleep(LEAVE_S), self.tells.wait(grace_s))
+        await self.tells.finish()
         for call in [call for call in self._open.values() if call.changes]:
             while not call.is_over:
                 await self._frame_taken.wait()

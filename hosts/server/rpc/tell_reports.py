@@ -16,36 +16,40 @@ PROGRESS_S: Final = 2.0
 """A host that sends its client away waits for the tells while one of them ends in this time."""
 GRACE_RATIO: Final = 0.8
 """The share of the client's grace period for which it waits at most."""
+POLL_S: Final = 0.1
 
 
 class TellReports:
     """The unfinished tells of one client's connection.
 
-    `report` sends the numbers of some calls. `is_stopping` tells whether the host is stopping.
+    `report` sends the numbers of some calls. `is_stopping` tells whether the host is stopping, and
+    `is_elsewhere` whether another host has a tell.
     """
 
     def __init__(
-        self, report: Callable[[list[int]], object], is_stopping: Callable[[], bool]
+        self,
+        report: Callable[[list[int]], object],
+        is_stopping: Callable[[], bool],
+        is_elsewhere: Callable[[Message], bool],
     ) -> None:
         self._report = report
         self._is_stopping = is_stopping
+        self._is_elsewhere = is_elsewhere
         self._loop = asyncio.get_running_loop()
-        self._unfinished: set[int] = set()
+        self._unfinished: dict[int, Message] = {}
         self._unreported: list[int] = []
-        self._is_closed = False
 
     def follow(self, id_: int, tell: Message) -> bool:
         """Report the end of the tell that a call has sent, or return False if no report follows."""
-        if self._is_closed or tell.ended:
+        if tell.ended:
             return False
-        self._unfinished.add(id_)
+        self._unfinished[id_] = tell
         tell.on_end = partial(self._on_end, id_)
         return True
 
     def _on_end(self, id_: int, error: BaseException | None) -> None:
-        if id_ not in self._unfinished:
+        if self._unfinished.pop(id_, None) is None:
             return
-        self._unfinished.remove(id_)
         if error is not None and self._is_stopping():
             return  # this host's dead letter is about to be lost, so the client must make one
         if not self._unreported:
@@ -57,21 +61,29 @@ class TellReports:
             self._report(list(ids))
         self._unreported.clear()
 
-    async def finish(self, grace_s: float) -> None:
-        """Wait for the tells, and then let the client forget those that are still in a mailbox.
-
-        Nothing has failed, so they must not become dead letters when the connection is closed.
-        """
+    async def wait(self, grace_s: float) -> None:
+        """Wait for the tells while they make progress."""
         until = self._loop.time() + GRACE_RATIO * grace_s
         while (count := len(self._unfinished)) and (left_s := until - self._loop.time()) > 0:
             await asyncio.sleep(min(PROGRESS_S, left_s))
             if len(self._unfinished) == count:
                 break
-        self._unreported += self._unfinished
-        self._flush()
-        self.close()
+
+    async def finish(self) -> None:
+        """Let the client forget each tell once it has ended or another host has it.
+
+        Nothing has failed, so those must not become dead letters when the connection is closed. The
+        others would vanish with this host. Only the client can still make dead letters of them.
+        """
+        while True:
+            for id_, tell in list(self._unfinished.items()):
+                if self._is_elsewhere(tell):
+                    self._on_end(id_, None)
+            self._flush()
+            if not self._unfinished:
+                return
+            await asyncio.sleep(POLL_S)
 
     def close(self) -> None:
         """Report nothing more."""
-        self._is_closed = True
         self._unfinished.clear()

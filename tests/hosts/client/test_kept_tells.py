@@ -8,6 +8,7 @@ import pytest
 import quorate
 import quorate.sync
 from quorate.hosts.client import dial
+from quorate.hosts.server.rpc.connection import CALLS
 from tests.hosts.client.cluster_support import PATIENT, Line, hosts, scenario, signs, until
 
 pytestmark = pytest.mark.processes
@@ -22,9 +23,14 @@ class Events(quorate.Agent):
         started.append(number)
         if number == "slow":
             await signs["go on"].wait()
+        elif number == "slower":
+            await signs["end"].wait()
 
     async def ping(self):
         return None
+
+    async def colour(self):
+        return self.args["colour"]
 
 
 @asynccontextmanager
@@ -88,6 +94,128 @@ async def test_a_graceful_stop_of_the_clients_host_makes_no_dead_letter(ends_in_
             await until(lambda: not client.agents._calls._tell_bytes)
             assert started == ["handled", "slow", 0, 1, 2]
             assert await client.agents.dead_letters() == []
+
+
+@pytest.mark.parametrize("waits_in", ["router", "mailbox"])
+@scenario
+async def test_the_tells_that_a_stopping_host_takes_with_it_become_dead_letters(waits_in):
+    async with events_on_last(3, client_grace_s=0.5, drain_timeout_s=1) as cluster:
+        gateway = "a" if waits_in == "router" else "c"
+        async with quorate.connect(cluster.hosts[gateway].admin_address, **PATIENT) as client:
+            await client.agents.get("events").ping()
+            if waits_in == "router":
+                await cluster.stop_host("c")
+            for number in ("slow", 0, 1, 2):
+                client.agents.get("events").tell.record(number)
+            await until(lambda: kept_count(client) == 4)
+            await cluster.stop_host(gateway)
+            await cluster.restart("c")
+            await until(lambda: not client.agents._calls._tell_bytes)
+            letters = await client.agents.dead_letters()
+            assert [letter.args[0] for letter in letters] == ["slow", 0, 1, 2]
+            cluster.hosts["c"].agents.register(Events)
+            await letters[-1].retry()
+            await until(lambda: 2 in started)
+
+
+@pytest.mark.parametrize("can_move", [False, True])
+@scenario
+async def test_a_turn_that_outlasts_the_clients_grace_period_makes_no_dead_letter(can_move):
+    async with events_on_last(3, client_grace_s=0.5, drain_timeout_s=60) as cluster:
+        if can_move:
+            cluster.hosts["b"].agents.register(Events)
+            await cluster.hosts["b"].agents.ready(60)
+        address = cluster.hosts["c"].admin_address
+        async with quorate.connect(address, **PATIENT | {"silence": 2}) as client:
+            events = await tell_backlog(client)
+            events.tell.record("slower")
+            await until(lambda: kept_count(client) == 5)
+            stopping = asyncio.create_task(cluster.stop_host("c"))
+            await asyncio.wait([stopping], timeout=3)
+            signs["go on"].set()
+            await until(lambda: "slower" in started)
+            if can_move:
+                await stopping
+            signs["end"].set()
+            await stopping
+            await until(lambda: not client.agents._calls._tell_bytes)
+            assert started == ["handled", "slow", 0, 1, 2, "slower"]
+            assert await client.agents.dead_letters() == []
+
+
+@pytest.mark.parametrize("options", [{}, {"request_id": "kept by the host"}])
+@scenario
+async def test_the_retry_of_a_first_tell_starts_its_agent(options):
+    async with (
+        events_on_last(1) as cluster,
+        Line(cluster.hosts["a"]) as line,
+        quorate.connect(line.address, **PATIENT) as client,
+    ):
+        events = client.agents.get(Events, "new", args={"colour": "red"})
+        letter = await lose_tell(client, line, events.options(**options).tell.record)
+        await letter.retry()
+        async with asyncio.timeout(25):
+            await until(lambda: started)
+        assert await client.agents.get("new").colour() == "red"
+
+
+async def lose_tell(client, line, tell):
+    """Break the connection while a tell is on its way, and return its dead letter."""
+    line.there.clear()
+    tell("lost")
+    await until(lambda: client.agents._calls._link._sent_on)
+    await line.drop_connections()
+    line.there.set()
+    await until(lambda: not client.agents._calls._tell_bytes)
+    (letter,) = await client.agents.dead_letters()
+    return letter
+
+
+@pytest.mark.parametrize("is_old_host", [False, True])
+@scenario
+async def test_the_retry_of_a_tell_keeps_its_priority(is_old_host):
+    with pytest.MonkeyPatch.context() as patch:
+        if is_old_host:
+            patch.delitem(CALLS, "agents.keep_dead_tell")
+        async with (
+            events_on_last(1) as cluster,
+            Line(cluster.hosts["a"]) as line,
+            quorate.connect(line.address, **PATIENT) as client,
+        ):
+            urgent = client.agents.get("events").options(priority="high")
+            letter = await lose_tell(client, line, urgent.tell.record)
+            assert letter.sender == "client"
+            await tell_backlog(client)
+            await letter.retry()
+            await until(lambda: len(cluster.hosts["a"].runtime.agents.live["events"].queue) == 4)
+            signs["go on"].set()
+            await until(lambda: len(started) == 6)
+            assert started[2:] == ([0, 1, 2, "lost"] if is_old_host else ["lost", 0, 1, 2])
+
+
+class FewEvents(Events):
+    mailbox_messages_max = 2
+
+
+@pytest.mark.parametrize("count", [1, 3])
+@scenario
+async def test_a_tell_that_a_full_mailbox_refuses_can_be_retried(count):
+    async with (
+        events_on_last(count) as cluster,
+        quorate.connect(cluster.hosts["a"].admin_address, **PATIENT) as client,
+    ):
+        await list(cluster.hosts.values())[-1].agents.start(FewEvents, "few")
+        events = client.agents.get("few")
+        events.tell.record("slow")
+        await until(lambda: started)
+        for number in range(3):
+            events.tell.record(number)
+        await until(cluster.hosts["a"].agents.dead_letters)
+        signs["go on"].set()
+        await until(lambda: not client.agents._calls._tell_bytes)
+        (letter,) = await client.agents.dead_letters()
+        await letter.retry()
+        await until(lambda: started == ["slow", 0, 1, 2])
 
 
 @scenario
