@@ -331,7 +331,7 @@ def uncommitted_jobs(queue: str) -> Mapping[str, Job[Any]]:
     return turn.jobs.get(queue, {}) if turn and turn.jobs and turn.can_write else {}
 
 
-def check_none_deferred(queue: str, what: str, id_: str | None = None) -> None:
+def check_no_deferred_job(queue: str, what: str, id_: str | None = None) -> None:
     """Raise `UsageError` if a call looks for a job, or any job, that its turn has yet to commit.
 
     A job that names `exactly_once` is not looked for, because its caller has asked for the delay.

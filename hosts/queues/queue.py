@@ -56,7 +56,7 @@ from quorate.hosts.queues.handler_runner import WORKERS_MAX, Limits, Stage, Work
 from quorate.hosts.queues.job import Job, QueueRef, revision_of
 from quorate.hosts.queues.outbox import (
     JobOutbox,
-    check_none_deferred,
+    check_no_deferred_job,
     committing_turn,
     put_once,
     uncommitted_jobs,
@@ -473,7 +473,7 @@ class Queue[V = Any]:
         ttl_s = _take_ttl_s(ttl)
 
         async def take() -> Job[V]:
-            check_none_deferred(self.name, "take()")
+            check_no_deferred_job(self.name, "take()")
             workers = self._jobs.workers
             with workers.consumers.taking(self.name, 0, wait=wait):
                 if not wait and not (await self.describe())["depth"]:
@@ -564,7 +564,7 @@ class Queue[V = Any]:
             Unavailable: The cluster did not answer in time.
             UsageError: The running turn has put the job, and has yet to commit it.
         """
-        check_none_deferred(self.name, "get()", id)
+        check_no_deferred_job(self.name, "get()", id)
         if job := uncommitted_jobs(self.name).get(id):
             return job
         ref = self._ref

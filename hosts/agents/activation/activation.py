@@ -483,7 +483,9 @@ class Activation:
         earlier_reason = self.stop_reason
 
         def undo() -> None:
-            self.stop_reason = self._lasting_stop_reason if earlier_reason is None else earlier_reason
+            self.stop_reason = (
+                self._lasting_stop_reason if earlier_reason is None else earlier_reason
+            )
             warn_once(
                 ("stop before an error", self.cls.kind),
                 f"agent {self.name!r}: a turn failed after self.stop(), so the agent keeps "

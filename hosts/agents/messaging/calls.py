@@ -39,7 +39,7 @@ from quorate.hosts.agents.messaging.ask_retry import (
 from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.cancellation import CallCanceller, end_asks
 from quorate.hosts.agents.messaging.fenced_asks import begin_ask, follow_ask
-from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender, check_none_deferred
+from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender, check_no_deferred_tell
 from quorate.hosts.agents.messaging.kept_tells import KeptTells, UnhandledTell
 from quorate.hosts.agents.messaging.local_methods import LocalMethods
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
@@ -304,7 +304,7 @@ class Calls:
         message.sender = Sender(self._host_id, activation.name, activation.epoch)
         activation.has_sent = True
         if turn.recipients and kind == "ask":
-            check_none_deferred(turn, target, f"the ask {method!r}")
+            check_no_deferred_tell(turn, target, f"the ask {method!r}")
         if not activation.outbox.is_open(turn, target):
             activation.outbox.check_lease()
             message.held_in = turn

@@ -76,7 +76,7 @@ Row = tuple[wire.Envelope, Unsent]
 
 SENT_AGAIN: Final = frozenset((wire.ASK, wire.TELL, wire.KEPT_TELL, wire.PIECE))
 """The envelope kinds whose senders handle a failed send. Other kinds are buffered."""
-KEPT_BYTES_MAX: Final = WAITING_BYTES_MAX
+PEER_BUFFER_BYTES_MAX: Final = WAITING_BYTES_MAX
 """The buffer limit for one peer. An empty buffer accepts one envelope of any size."""
 ID_BYTES: Final = 9
 AGAIN_S: Final = 0.05
@@ -223,7 +223,7 @@ class EnvelopeBatcher:
             unsent()
             return
         size_bytes = self._buffered_bytes.get(peer, 0) + _size(envelope) + MESSAGE_BYTES
-        if size_bytes > KEPT_BYTES_MAX and peer in self._buffered:
+        if size_bytes > PEER_BUFFER_BYTES_MAX and peer in self._buffered:
             if kind == wire.REPLY:
                 text = "the method has finished, but its reply was dropped on a full connection"
                 self.fail_urgently(peer, id_, OutcomeUnknown(text))

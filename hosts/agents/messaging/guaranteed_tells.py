@@ -544,7 +544,7 @@ def _recipient_life(receipt: bytes) -> int:
             return 0
 
 
-def check_none_deferred(turn: Turn | None, target: str, what: str) -> None:
+def check_no_deferred_tell(turn: Turn | None, target: str, what: str) -> None:
     """Raise `UsageError` if a turn is about to wait for an agent that lacks one of its tells.
 
     Only the commit sends that tell, and the commit waits for the turn.

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.model.context import AgentContext
 
-KEPT_BYTES_MAX: Final = 4 * WAITING_BYTES_MAX
+SENT_TELLS_BYTES_MAX: Final = 4 * WAITING_BYTES_MAX
 """The limit for all tells that are on other hosts. A burst can fill several mailboxes."""
 CHECK_S: Final = 1.0
 CHECK_PER_TELL_S: Final = 2e-5
@@ -83,14 +83,14 @@ class KeptTells:
         """Become the keeper of a new tell, if all hosts acknowledge tells. Raises `Overloaded`."""
         if self._context.group.machine.command_version < CALL_RULES_VERSION:
             return
-        if self._sent_bytes >= KEPT_BYTES_MAX:
+        if self._sent_bytes >= SENT_TELLS_BYTES_MAX:
             raise Overloaded(
                 f"{tell.label}: {self._sent_bytes} bytes of this host's tells are still waiting to "
                 "be handled; the tell was not sent",
                 retry_after=FULL_RETRY_AFTER_S,
             )
         tell.keeper = self
-        tell.kept_known = tell.known
+        tell.kept_type_info = tell.known
         tell.kept_body = tell.body
 
     # --- on other hosts ---------------------------------------------------------------------------
@@ -191,7 +191,9 @@ class KeptTells:
         body = tell.kept_body or wire.encode_call(tell.args, {}, tell.method)
         given = tell.options or {}
         options = {name: value for name, value in given.items() if name not in OF_ONE_ATTEMPT}
-        again = UnhandledTell(tell.sender.name, target, tell.method, body, options, tell.kept_known)
+        again = UnhandledTell(
+            tell.sender.name, target, tell.method, body, options, tell.kept_type_info
+        )
         letter = self._dead_letters.report(target, tell, why, cause)
         self._dead_letters.keep(letter, body, partial(self._resend, again))
         tell.fail(QuorateError(why))

@@ -67,7 +67,7 @@ class OutgoingMessage(Message):
         "inquire_at",
         "is_queued_tell",
         "kept_body",
-        "kept_known",
+        "kept_type_info",
         "known",
         "peer",
         "route",
@@ -82,7 +82,8 @@ class OutgoingMessage(Message):
     # Only `KeptTells` sets these, so that an ask does not pay for them.
     kept_body: bytes | None
     """The encoded arguments, which outlast the start of the turn. None if `args` has them."""
-    kept_known: ProxyTypeInfo | None
+    kept_type_info: ProxyTypeInfo | None
+    """The original `known`, which a returned tell loses but the retry of its dead letter needs."""
     inquire_at: float
     was_inquired: bool
 

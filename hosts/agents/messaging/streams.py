@@ -228,7 +228,7 @@ class Stream:
 # full. With a request ID the buffer is larger, and keeps read items while there is room, so that a
 # reader can resume. The outcome is sent after the last item.
 
-KEPT_BYTES_MAX: Final = 1024 * 1024
+RESUME_BYTES_MAX: Final = 1024 * 1024
 """The buffer limit of a stream with a request ID."""
 RESEND_S: Final = 0.05
 PIECE_BYTES: Final = 64
@@ -305,7 +305,7 @@ class StreamWriter:
     @property
     def _is_full(self) -> bool:
         if self.kept:
-            return self._bytes > KEPT_BYTES_MAX
+            return self._bytes > RESUME_BYTES_MAX
         return len(self._rows) >= WINDOW_PIECES or self._bytes >= WINDOW_BYTES
 
     async def _wait_read(self) -> None:

@@ -145,7 +145,8 @@ async def test_a_wait_for_a_deferred_tell_or_job_is_refused_and_leaves_nothing(s
 
 @pytest.mark.parametrize("checker", [calls, agent_service, queue_module])
 def test_injected_bug_a_wait_is_not_refused(checker, monkeypatch):
-    monkeypatch.setattr(checker, "check_none_deferred", lambda *_: None)
+    check = "check_no_deferred_job" if checker is queue_module else "check_no_deferred_tell"
+    monkeypatch.setattr(checker, check, lambda *_: None)
     with pytest.raises((pytest.fail.Exception, quorate.Unavailable)):
         run_test(test_a_wait_for_a_deferred_tell_or_job_is_refused_and_leaves_nothing, size=1)
 

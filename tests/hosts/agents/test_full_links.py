@@ -17,7 +17,7 @@ from quorate.hosts.agents.model import envelope as wire
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Keeper, Scribe
 
-KEPT_BYTES_MAX = 4 << 20
+PEER_BUFFER_BYTES_MAX = 4 << 20
 
 
 @contextmanager
@@ -69,11 +69,13 @@ def test_an_answer_that_is_thrown_away_is_noticed(
 async def test_a_caller_with_too_much_pending_data_gets_an_error_at_once(
     harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(f"{EnvelopeBatcher.__module__}.KEPT_BYTES_MAX", KEPT_BYTES_MAX)
+    monkeypatch.setattr(
+        f"{EnvelopeBatcher.__module__}.PEER_BUFFER_BYTES_MAX", PEER_BUFFER_BYTES_MAX
+    )
     a, b, _ = harness.hosts
     keeper = await a.agents.start(Keeper, harness.name(), args={"first": 1}, hints={"host": "b"})
     await keeper.echo("hello")
-    large, now = b"x" * (KEPT_BYTES_MAX // 3), b.runtime.group.clock.monotonic
+    large, now = b"x" * (PEER_BUFFER_BYTES_MAX // 3), b.runtime.group.clock.monotonic
     with full(b):
         began = now()
         asks = [keeper.options(timeout=60).ask.echo(large) for _ in range(4)]
@@ -83,5 +85,7 @@ async def test_a_caller_with_too_much_pending_data_gets_an_error_at_once(
         assert now() - began < 20, "long before the deadline"
         batcher = b.runtime.agents.parts.envelopes
         rows = [row for kept in batcher._buffered.values() for row in kept]
-        assert sum(len(row[0][2]) for row in rows if row[0][0] == wire.REPLY) <= KEPT_BYTES_MAX
+        assert (
+            sum(len(row[0][2]) for row in rows if row[0][0] == wire.REPLY) <= PEER_BUFFER_BYTES_MAX
+        )
     assert [await one for one in asks[:2]] == [[large, None]] * 2

@@ -252,7 +252,7 @@ async def test_a_tell_to_an_unnamed_agent_that_has_ended_becomes_a_dead_letter()
 
 
 async def test_a_sender_that_keeps_too_much_refuses_tells_until_some_are_handled(monkeypatch):
-    monkeypatch.setattr(kept_tells, "KEPT_BYTES_MAX", 100_000)
+    monkeypatch.setattr(kept_tells, "SENT_TELLS_BYTES_MAX", 100_000)
     async with events_on(3) as (cluster, _, events):
         for number in range(10):
             events.tell.record(number, 0.1, bytes(10_000))

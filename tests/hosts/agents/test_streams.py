@@ -11,7 +11,7 @@ import pytest
 from quorate.core.errors import AgentError, Cancelled, Compacted, Timeout, UsageError
 from quorate.hosts.agents.messaging.cancellation import STOPPED_S
 from quorate.hosts.agents.messaging.invocation import Invocation, To
-from quorate.hosts.agents.messaging.streams import KEPT_BYTES_MAX, WINDOW_PIECES
+from quorate.hosts.agents.messaging.streams import RESUME_BYTES_MAX, WINDOW_PIECES
 from quorate.hosts.agents.model import envelope as wire
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Day, Writer
@@ -195,7 +195,7 @@ async def test_items_may_overtake_the_notice_that_their_call_was_forwarded(
 async def test_a_late_cancellation_leaves_the_next_reader_alone(harness, monkeypatch):
     writer, _ = await start(harness, "b")
     cancellations, deliver = hold_envelopes(monkeypatch, harness.hosts[1], wire.CANCEL)
-    count = 3 * KEPT_BYTES_MAX // 10_000  # so many that the turn is still running
+    count = 3 * RESUME_BYTES_MAX // 10_000  # so many that the turn is still running
     stream = writer.options(request_id="r-1").count(count, "x" * 10_000)
     await anext(stream)
     closing = asyncio.ensure_future(stream.aclose())
@@ -212,7 +212,7 @@ async def test_a_late_cancellation_leaves_the_next_reader_alone(harness, monkeyp
 async def test_a_reader_that_resumes_frees_a_full_buffer(harness, monkeypatch):
     writer, _ = await start(harness, "b")
     reports, _ = hold_envelopes(monkeypatch, harness.hosts[1], wire.READ)
-    text = "x" * (KEPT_BYTES_MAX // 10)
+    text = "x" * (RESUME_BYTES_MAX // 10)
     stream = writer.options(request_id="r-1").count(30, text)
     for _ in range(10):
         await anext(stream)
@@ -304,7 +304,7 @@ async def test_pieces_are_kept_a_minute_and_no_more_than_so_much(harness: AgentC
     assert await drain(many) == 30
     with pytest.raises(Compacted, match="are kept"):
         await drain(writer.options(request_id="r-3", after=1).count(30))
-    assert KEPT_BYTES_MAX < 30 * 100_000
+    assert RESUME_BYTES_MAX < 30 * 100_000
     assert there.runs == 2
     parts = harness.hosts[1].runtime.agents.parts
     parts.streams.sweep()
