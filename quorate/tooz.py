@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Generator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from contextvars import copy_context
 from typing import Any, Final
 from urllib.parse import quote, unquote, unquote_to_bytes
 
@@ -294,7 +295,7 @@ class QuorateLock(locking.Lock):
 
         def take(**how: Any) -> bool:
             lock = self._driver.cluster.lock(self._key, shared=shared, holder=holder, **how)
-            lock.acquire()
+            copy_context().run(lock.acquire)  # its loss must not stop the calls on groups
             self._held.append((lock, holder))
             return True
 
