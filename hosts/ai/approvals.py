@@ -28,7 +28,7 @@ from quorate.hosts.ai.schemas import misfit
 from quorate.hosts.ai.tools import AGAIN
 from quorate.hosts.ai.values import Approval
 from quorate.hosts.runs.rows import MAIL, OVER, step_key
-from quorate.hosts.runs.steps import current_run, emit, patched, receive, step
+from quorate.hosts.runs.steps import current_run, emit, own_step, patched, receive
 from quorate.hosts.user_code.value_validation import encoded
 
 if TYPE_CHECKING:
@@ -107,21 +107,21 @@ class Approvals:
                 await self._send(ask, EXPIRED)
 
         name = fitting_id(f"ask/{ctx.run_step}/{','.join(ask.call_id for ask in asks)}")
-        await step(name, store, asks)
+        await own_step(name, store, asks)
         for ask in asks:
             reporter.on_asked(ctx, ask.call_id, ask.tool, ask.args)
-        await step(f"{name}/told", tell, "")
+        await own_step(f"{name}/told", tell, "")
         await asyncio.gather(*(decision(ask, within_s) for ask in asks))
         late = [ask for ask in asks if ask.call_id not in decided]
         # Otherwise a last-moment approval would be left for a later call with the same ID.
         if late and patched("chat.expiry"):
-            await step(f"{name}/late", expire, retry=AGAIN)
+            await own_step(f"{name}/late", expire, retry=AGAIN)
             for ask in late:
                 await decision(ask, None)
         else:
             for ask in late:
                 note(ask, EXPIRED)
-        await step(f"{name}/over", store, ())
+        await own_step(f"{name}/over", store, ())
         _record_edits(ctx, decided)
         return requests.build_results(approvals={id_: _result(one) for id_, one in decided.items()})
 

@@ -78,7 +78,7 @@ from quorate.hosts.runs.output import EventChannel
 from quorate.hosts.runs.result_metadata import with_note
 from quorate.hosts.runs.rows import OVER, RUNS, RunRow
 from quorate.hosts.runs.run_purger import purge_runs_on_death
-from quorate.hosts.runs.steps import StepCall, Steps, current_run, patched, step
+from quorate.hosts.runs.steps import StepCall, Steps, current_run, own_step, patched, step
 from quorate.hosts.user_code.value_validation import encoded
 
 LINE: Final = "chat.questions"
@@ -365,11 +365,13 @@ class Chat(Agent):
         try:
             conversation = await self._wait_in_line(files.shown(prompt), chars, files_bytes)
             if replaces:
-                version = await step("replace", self._remove_from, replaces, run.id, retry=PATIENT)
+                version = await own_step(
+                    "replace", self._remove_from, replaces, run.id, retry=PATIENT
+                )
                 replaces = None
                 conversation = await self._transcript.read(version)
             if parts:
-                await step("files", self._store_parts, parts, retry=PATIENT)
+                await own_step("files", self._store_parts, parts, retry=PATIENT)
             return await self._ask_model(prompt, deps, conversation, draft)
         except BaseException as error:
             # A question that is too large would make the later ones fail too.
@@ -446,12 +448,12 @@ class Chat(Agent):
             usage_limits=UsageLimits(request_limit=settings.requests_max),
         )
         if shortener.note is not None:
-            await step("shortened", self._append, shortener.note, retry=PATIENT)
+            await own_step("shortened", self._append, shortener.note, retry=PATIENT)
         reporter.on_answered(result.response)
         event = event_of(result.new_messages())
         if channel := body.events():
             event = self._with_view(event, channel, *output_events(result.output))
-        await step("keep", self._keep, body.id, event, retry=PATIENT)
+        await own_step("keep", self._keep, body.id, event, retry=PATIENT)
         usage.incr(shortener.usage)
         if body.events():  # a dry run has no host
             self._delegation.add_usage(body.id, usage)
@@ -468,7 +470,7 @@ class Chat(Agent):
 
     async def _wait_in_line(self, text: str, chars: int, files_bytes: int) -> Conversation:
         """Wait for the earlier answers and for room, and return the conversation at that time."""
-        ahead, version = await step(
+        ahead, version = await own_step(
             "line up", self._line_up, _this_run().id, text[:SHOWN_CHARS], chars, files_bytes
         )
         if ahead:
@@ -493,7 +495,7 @@ class Chat(Agent):
             limit = f"{settings.context_chars_max} characters (context_chars_max)"
             note = await shortener.shorten(covers, limit)
             conversation = await self._transcript.read(
-                await step("shorten", self._append, note, retry=PATIENT)
+                await own_step("shorten", self._append, note, retry=PATIENT)
             )
             shortener.follow(conversation)
         context = conversation.context()
@@ -687,7 +689,7 @@ class Chat(Agent):
         """
         key = await self._stop_from(question)
         if text is None:
-            messages = messages_of(await step("question", self._question, key, retry=PATIENT))
+            messages = messages_of(await own_step("question", self._question, key, retry=PATIENT))
             (message,) = files.attached(messages, await self._transcript.parts(messages))
             text = (prompt := prompt_in(message)) and prompt.content
         _replaced_key.set(key)
@@ -709,7 +711,7 @@ class Chat(Agent):
             key = question if isinstance(question, str) else key_of(question_id)
             return key, pending[: len(pending) - len(runs)]
 
-        key, ahead = await step("stop", stop, retry=PATIENT)
+        key, ahead = await own_step("stop", stop, retry=PATIENT)
         # A question that was stopped in the queue appears only after the answers ahead of it.
         for number, run in enumerate(ahead):
             wait = StepCall(partial(Chat._wait_ended, self, run), retry=AGAIN, is_internal=True)
@@ -1047,5 +1049,5 @@ class Chat(Agent):
         version = await step("start", start, undo=lambda _: self.agents.stop(name))
         numbers = count()
         async for page in pages(exported(self._transcript, await self._transcript.read(version))):
-            await step(f"copy/{next(numbers)}", copy, page)
+            await own_step(f"copy/{next(numbers)}", copy, page)
         return name

@@ -53,9 +53,8 @@ from quorate.hosts.ai.public_errors import FAILED_TOOL, IS_REPEATABLE, IS_TRANSI
 from quorate.hosts.ai.stream_errors import is_too_large, models_in, whole
 from quorate.hosts.ai.stream_timeout import StreamTimeout, current_timeout
 from quorate.hosts.ai.toolsets import Gate, Layers, Toolset, is_from_library, is_repeatable
-from quorate.hosts.runs.call_scopes import current_step
 from quorate.hosts.runs.step_gate import step_owner
-from quorate.hosts.runs.steps import current_run, emit, last_step, sleep, step
+from quorate.hosts.runs.steps import current_run, current_step, emit, last_step, sleep, step
 
 TRIES: Final = Retry(12, delay=0.5, delay_max=20)
 """Its waits add up to between 66 and 132 seconds."""
@@ -231,7 +230,7 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
                 if (may_pass := _may_pass(error)) or asks:  # only a model's errors are permanent
                     vars(error)[IS_TRANSIENT] = may_pass
                 running = current_step.get()  # its count includes the attempts of other hosts
-                is_last = running is None or running[1].failures + 1 >= config.tries
+                is_last = running is None or running.job.failures + 1 >= config.tries
                 asked_s = engine.model_error_retry_after(error, maximum=RETRY_AFTER_MAX_S) or 0
                 if timeout is not None:
                     timeout.waited_s += asked_s

@@ -44,9 +44,8 @@ from quorate.hosts.agents.model.signatures import PASS_THROUGH
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.model.write_results import pack, unpack
 from quorate.hosts.agents.state.deduplication import RELEASED
-from quorate.hosts.runs.call_matcher import VALUE_READ
 from quorate.hosts.runs.call_scopes import BodyScope, StepScope, content_of, current_scope
-from quorate.hosts.runs.child_links import Link
+from quorate.hosts.runs.child_links import LISTING, VALUE_READ, Link
 from quorate.hosts.runs.recorded_ask import RecordedAsk
 from quorate.hosts.runs.recording_rules import (
     exactly_once_options,
@@ -205,7 +204,7 @@ class BodyCalls(RunAttempt):
     async def read_listing[R](self, read: Read[R]) -> R:
         if not self._records(read.resource):
             return await read.fetch()
-        name, link = self.name(f"list {digest(read.query):015x} of {read.resource.name}", "")
+        name, link = self.name(f"{LISTING} {digest(read.query):015x} of {read.resource.name}", "")
         return await (read.fetch() if link is None else self._record(name, link, read.fetch))
 
     def read_value[R](self, read: Read[R]) -> Awaitable[R] | None:
@@ -232,7 +231,7 @@ class BodyCalls(RunAttempt):
             return b""
 
         data = await self.scope.record(name, call, is_implicit=True)
-        if name.startswith(VALUE_READ) and (row := self.scope.rows.get(name)):
+        if link.kind == VALUE_READ and (row := self.scope.rows.get(name)):
             matcher.read_bytes += size_of(row.value)
         if not data:
             matcher.on_full()

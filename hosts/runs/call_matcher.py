@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from quorate.core.errors import Unavailable
 from quorate.hosts.agents.model.argument_digests import digests_in
 from quorate.hosts.agents.model.envelope import error_of
-from quorate.hosts.runs.child_links import Link, link_of
+from quorate.hosts.runs.child_links import LISTING, VALUE_READ, Link, link_of
 from quorate.hosts.runs.rows import LINK, OWN, StepRow, kind_of
 
 if TYPE_CHECKING:
@@ -26,8 +26,6 @@ BYTES_MAX: Final = 64 << 20
 
 Reads other than listings have the same limits of their own, so that polling crowds out no write.
 """
-VALUE_READ: Final = "read "
-"""Begins the names of those reads."""
 
 
 class HistoryPoint(NamedTuple):
@@ -72,7 +70,7 @@ class CallMatcher:
         self.read_bytes = 0
         """The part of `result_bytes` that belongs to `name_read`."""
         self._reads = 0
-        self.on_full: Callable[[], object] = tuple[str, ...]
+        self.on_full: Callable[[], object] = lambda: None
 
     def position(self, label: str) -> str:
         """Count a call with this label, and return a name that every replay gives it."""
@@ -111,7 +109,7 @@ class CallMatcher:
         record of a later one.
         """
         place = self.point()
-        label = VALUE_READ + label
+        label = f"{VALUE_READ} {label}"
         name = self.position(label)
         untaken = self._untaken.get(label, {})
         then = self._links[name][1] if name in untaken else None
@@ -177,17 +175,17 @@ def last_reads(rows: Mapping[str, StepRow], dropped: Collection[str] = ()) -> li
         if kind_of(name) in ("step", "sleep", "receive")
         if row.ended and row.before != OWN and not row.cleanup
     ]
-    for name, (_, place) in _links(rows).items():
-        if not place.is_clean_up and _has_effect(name, rows.get(name), is_kept=name in kept):
+    for name, (link, place) in _links(rows).items():
+        if not place.is_clean_up and _has_effect(link, rows.get(name), is_kept=name in kept):
             points.append(place.after_result)
     last = max(points, default=0)
     return [name for name, row in kept.items() if row.is_read and row.number > last]
 
 
-def _has_effect(name: str, row: StepRow | None, *, is_kept: bool) -> bool:
+def _has_effect(link: Link, row: StepRow | None, *, is_kept: bool) -> bool:
     """Return whether a plain call may have had an effect that the run does not mean to repeat."""
     if row is None:  # a tell, or a call that was cancelled or dropped
-        return not name.startswith((VALUE_READ, "list "))
+        return link.kind not in (VALUE_READ, LISTING)
     if row.is_read or is_kept:
         return not row.is_read
     error = row.error and error_of(row.error)

@@ -9,7 +9,6 @@ content.
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
-from contextvars import ContextVar
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
@@ -20,7 +19,7 @@ from quorate.core.values.codec import without_details
 from quorate.core.values.typed.details import plain_value
 from quorate.hosts.agents.model.argument_digests import Content, differ, digests_in
 from quorate.hosts.agents.model.durable import fitting_id, is_proxy_method
-from quorate.hosts.agents.model.turn import Turn, current_turn
+from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.runs.call_matcher import CallMatcher
 from quorate.hosts.runs.child_links import Link, link_of, recipient_of
 from quorate.hosts.runs.children import Child, Children, Tell, WaitingStep
@@ -30,12 +29,11 @@ from quorate.hosts.runs.replay.interface import Outcome
 from quorate.hosts.runs.replay.tasks import BlockedOn, digest
 from quorate.hosts.runs.rows import LINK, RunRow, StepRow
 from quorate.hosts.runs.step_gate import step_owner
-from quorate.hosts.runs.steps import StepCall, current_run
+from quorate.hosts.runs.steps import StepCall, current_run, current_step
 
 if TYPE_CHECKING:
     from quorate.core.group.idempotency import WriteKeywords
     from quorate.hosts.agents.activation.crashes import Guard
-    from quorate.hosts.runs.output import StepOutput
     from quorate.hosts.runs.replay.history import History
     from quorate.hosts.runs.replay.sequencer import Sequencer
 
@@ -74,12 +72,6 @@ class Body(Protocol):
     def check_call(self, name: str, function: Any, /, *args: Any, **kwargs: Any) -> None: ...
 
 
-current_step: ContextVar[tuple[Children, RunningStep, StepOutput, Turn | None] | None] = ContextVar(
-    "quorate_step", default=None
-)
-"""Set while a step runs: the attempt, and its turn if the step is a method of the agent."""
-
-
 _HINT: Final = "Use quorate.patched() to add, remove or reorder calls"
 
 
@@ -108,17 +100,17 @@ def current_scope() -> StepScope | BodyScope | None:
     step = current_step.get()
     if step is None:
         return None
-    children, job, voice, its_turn = step
-    if voice.over or turn is not its_turn:
+    job = step.job
+    if step.output.over or turn is not step.turn:
         return None  # a task that has outlived the attempt, or that belongs to another turn
-    job.scope = job.scope or StepScope(children, job)
+    job.scope = job.scope or StepScope(step.children, job)
     return job.scope
 
 
 def note_delay(error: Exception) -> None:
     """Show why a call is being repeated, as the last error of the running step."""
     if (step := current_step.get()) is not None:
-        step[1].delayed_by = f"{type(error).__name__}: {error}"
+        step.job.delayed_by = f"{type(error).__name__}: {error}"
 
 
 async def put_until_answered(put: Put, change: WriteKeywords, request_id: str) -> None:

@@ -33,6 +33,10 @@ if TYPE_CHECKING:
     from quorate.core.machine.records import KvRecord
 
 DESCRIBED_CHILD_RUNS_MAX: Final = 100
+TELL: Final = "tell"
+VALUE_READ: Final = "read"
+LISTING: Final = "list"
+"""The values of `Link.kind` whose calls have no row, or no effect."""
 
 
 class Link(NamedTuple):
@@ -74,6 +78,11 @@ class Link(NamedTuple):
     """Only for a body's call: see `argument_digests.py`."""
     told_at: list[Any] | None = None
     """Like `place`, for a body's `exactly_once` tell, which has no row of its own either."""
+
+    @property
+    def kind(self) -> str:
+        """For a body's call other than a child run, the word with which its stored name begins."""
+        return self.step.partition("#")[0].partition(" ")[0] if self.place or self.told_at else ""
 
     def matches(self, content: str, *, is_replay: bool = False) -> bool:
         """Return whether a call is this one, apart from fields that a deploy has changed.

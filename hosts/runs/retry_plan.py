@@ -7,7 +7,7 @@ from quorate.core.errors import UsageError
 from quorate.core.machine import commands
 from quorate.core.values import codec
 from quorate.hosts.runs.call_matcher import HistoryPoint, last_reads
-from quorate.hosts.runs.child_links import Link, link_of, link_write
+from quorate.hosts.runs.child_links import TELL, Link, link_of, link_write
 from quorate.hosts.runs.replay.history import labels
 from quorate.hosts.runs.rows import (
     ACCEPTED,
@@ -73,9 +73,8 @@ def _failure_point(run: RunRow, rows: Mapping[str, StepRow]) -> int | None:
 def _tells(rows: Mapping[str, StepRow]) -> Iterator[tuple[str, Link, HistoryPoint]]:
     for name, row in rows.items():
         link = link_of(row) if name.startswith(LINK) else None
-        if link and link.step.startswith(("tell ", "tell#")) and link.step not in rows:
-            point = link.told_at or link.place
-            yield from [(link.step, link, HistoryPoint(*point))] if point else ()
+        if link and link.kind == TELL and (point := link.told_at or link.place):
+            yield link.step, link, HistoryPoint(*point)
 
 
 def _clean_up(run: RunRow, rows: Mapping[str, StepRow], point: int | None) -> list[str]:

@@ -149,7 +149,10 @@ class RunRow(NamedTuple):
     raised_after: int | None = None
     """The number of the last result that the body had when its own code raised the `error`."""
     reactions: list[str] | None = None
-    """The first steps of the main task after it had collected the `error` from another task."""
+    """The first steps of the main task after it had collected the `error` from another task.
+
+    They count as clean-up, like `StepRow.cleanup`, but that is known only once the run has failed.
+    """
 
     @property
     def is_over(self) -> bool:

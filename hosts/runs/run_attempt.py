@@ -18,8 +18,9 @@ from quorate.hosts.agents.model.repeated_attempts import (
 )
 from quorate.hosts.agents.model.retried_attempt import RetriedAttempt
 from quorate.hosts.agents.model.turn import current_turn
-from quorate.hosts.runs.call_scopes import content_of, current_scope, current_step, note_delay
+from quorate.hosts.runs.call_scopes import content_of, current_scope, note_delay
 from quorate.hosts.runs.child_call import ChildCall
+from quorate.hosts.runs.child_links import TELL
 from quorate.hosts.runs.children import Tell
 from quorate.hosts.runs.recording_rules import (
     exactly_once_options,
@@ -28,6 +29,7 @@ from quorate.hosts.runs.recording_rules import (
     recording_scope,
     with_stable_id,
 )
+from quorate.hosts.runs.steps import current_step
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.model.classes import Method
@@ -69,7 +71,7 @@ class RunAttempt(IdempotentAttempt, RunCaller):
         content = content_of(
             f"{to.method!r} of agent {to.agent!r}", [asked_id], body, given=(args, kwargs)
         )
-        name = scope.name("tell", content)
+        name = scope.name(TELL, content)
         is_own = not is_foreign(scope, to)
         if not is_own:
             options["request_id"] = scope.request_id(name)
@@ -88,7 +90,6 @@ class StepAttempt(RetriedAttempt, RunAttempt):
             return False  # a step that is a turn commits its own tells
         if self._was_plain(tell_to(to.agent, to.method, to.options), args, kwargs):
             return False
-        children, *_ = step
         context = copy_context()  # a step may run in any thread
-        children.own_loop.call(lambda: context.run(self._tell_once, to, args, kwargs))
+        step.children.own_loop.call(lambda: context.run(self._tell_once, to, args, kwargs))
         return True

@@ -13,9 +13,9 @@ from quorate.core.errors import UsageError
 from quorate.core.values import codec, typed
 from quorate.core.values.typed.defaults import own_copy
 from quorate.hosts.agents.model.repeated_attempts import idempotent_attempt
-from quorate.hosts.runs.call_scopes import current_step
 from quorate.hosts.runs.output import GATHER_S, StepOutput
 from quorate.hosts.runs.rows import PROGRESS, STEPS, StepRow, step_key
+from quorate.hosts.runs.steps import current_step
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 
 if TYPE_CHECKING:
@@ -72,7 +72,7 @@ def saved_progress(default: Any = None, *, type: Any = object) -> Any:
 def _attempt(what: str) -> tuple[Children, str, StepOutput]:
     """Return the running step's run, the name of its row of progress, and its output."""
     step = current_step.get()
-    if step is None or step[2].over:
+    if step is None or step.output.over:
         raise UsageError(f"{what} can be called only while an attempt of a quorate.step() runs")
     children, job, output, turn = step
     if turn is not None:

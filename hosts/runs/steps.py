@@ -10,6 +10,7 @@ from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from types import CodeType, EllipsisType
 from typing import (
+    TYPE_CHECKING,
     Any,
     NamedTuple,
     NoReturn,
@@ -24,6 +25,12 @@ from quorate.core.values.typed import check_type
 from quorate.core.values.value_checks import zero_if_passed
 lazy from quorate.hosts.agents.model.hooks import OnCancel
 lazy from quorate.hosts.runs.output import EventChannel
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.model.turn import Turn
+    from quorate.hosts.runs.call_scopes import RunningStep
+    from quorate.hosts.runs.children import Children
+    from quorate.hosts.runs.output import StepOutput
 
 
 class StepCall(NamedTuple):
@@ -40,6 +47,8 @@ class StepCall(NamedTuple):
     on_cancel: OnCancel | None = None
     is_implicit: bool = False
     """Whether it records a plain call. Other rows do not depend on it, and it is not counted."""
+    compares_arguments: bool = True
+    """Whether a replay with other arguments suspends the run."""
 
     @property
     def finishes(self) -> bool:
@@ -76,19 +85,27 @@ class Steps(Protocol):
     def continue_as_new(self, args: tuple[Any, ...], kwargs: dict[str, Any], /) -> NoReturn: ...
 
 
+class StepContext(NamedTuple):
+    """One attempt of a step."""
+
+    children: Children
+    job: RunningStep
+    output: StepOutput
+    turn: Turn | None
+    """Its turn, if the step is a method of the agent."""
+
+
 current_run: ContextVar[Steps | None] = ContextVar("quorate_run", default=None)
 """Set while a body runs, outside of its steps."""
-current_voice: ContextVar[Callable[[object], Awaitable[None]] | None] = ContextVar(
-    "quorate_voice", default=None
-)
-"""Set while a step runs. It receives the items that the step emits."""
+current_step: ContextVar[StepContext | None] = ContextVar("quorate_step", default=None)
+"""Set while an attempt of a step runs."""
 last_step: ContextVar[str] = ContextVar("quorate_last_step", default="")
 """The last step whose result this task, or its parent task, received."""
 
 
 def is_in_run() -> bool:
     """Return whether the calling code belongs to a body or a step."""
-    return current_run.get() is not None or current_voice.get() is not None
+    return current_run.get() is not None or current_step.get() is not None
 
 
 def _run_of(what: str) -> Steps:
@@ -206,6 +223,14 @@ async def step(
     return await run.step(name, call)
 
 
+async def own_step[*Ts, R](
+    name: str, fn: Callable[[*Ts], Awaitable[R]], *args: *Ts, retry: Retry | None = None
+) -> R:
+    """Like `step`, for quorate's own steps whose arguments contain the current time."""
+    call = StepCall(fn, args, retry, compares_arguments=False)
+    return await _run_of("quorate.step()").step(name, call)
+
+
 async def receive[V = Any](
     name: str, *, type: TypeForm[V] = object, timeout: float | None = None
 ) -> V:
@@ -294,7 +319,7 @@ async def emit(piece: object) -> None:
         UsageError: The call is outside a step, or the item cannot be encoded.
         LimitExceeded: The item or the stream is too large.
     """
-    voice = current_voice.get()
-    if voice is None:
+    running = current_step.get()
+    if running is None:
         raise UsageError("quorate.emit() can be called only inside a quorate.step()")
-    await voice(piece)
+    await running.output.emit(piece)

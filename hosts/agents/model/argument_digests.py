@@ -27,7 +27,7 @@ END_CHARS: Final = 4096
 PATHS_MAX: Final = 128
 DEPTH_MAX: Final = 16
 TIME_LIMITS: Final = frozenset(("timeout", "delay", "ttl", "expires"))
-"""The keywords that an honest repeat computes anew."""
+"""The keywords that an honest repeat computes again."""
 INCOMPLETE: Final = 1
 """The key that says that some values were left out."""
 TIMES: Final = 4
@@ -37,19 +37,19 @@ _PRINTABLE: Final = (UUID, date, time, Decimal, PurePath)
 
 
 class Content(str):
-    """The text that identifies a call, with the arguments from which it was made."""
+    """The string that identifies a call, with the arguments from which it was made."""
 
     _given: tuple[tuple[Any, ...], Mapping[str, Any]]
 
     @classmethod
     def of(cls, text: str, args: tuple[Any, ...], kwargs: Mapping[str, Any] | None = None) -> Self:
-        """Attach arguments to a text."""
+        """Attach arguments to a string."""
         content = cls(text)
         content._given = args, kwargs or {}
         return content
 
     def renamed(self, text: str) -> Self:
-        """Attach the same arguments to another text."""
+        """Attach the same arguments to another string."""
         return self.of(text, *self._given)
 
     @cached_property
@@ -65,19 +65,19 @@ def digests_in(content: str) -> Digests | None:
 
 def digests_of(args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Digests:
     """Return the digests of plain values, also inside containers, dataclasses and models."""
-    walk = _Walk()
+    builder = _DigestBuilder()
     names = sorted(kwargs.keys() - TIME_LIMITS) if kwargs else ()
     for name, value in (*enumerate(args), *((name, kwargs[name]) for name in names)):
         if type(name) is str:
-            walk.add(name, 0, 0, 0)
+            builder.add(name, 0, 0, 0)
         if type(value) in _SCALARS:
-            walk.add(value, 0, 0, 0)
+            builder.add(value, 0, 0, 0)
         else:  # it must not use up the share of the others
-            walk.add((), 0, 0, 0)
-            walk.add(value, _path(0, name), 0, 0)
+            builder.add((), 0, 0, 0)
+            builder.add(value, _path(0, name), 0, 0)
     if times := [(name, kwargs[name]) for name in sorted(kwargs.keys() & TIME_LIMITS)]:
-        walk.digests[TIMES] = crc32(ascii(times).encode())
-    return walk.digests
+        builder.digests[TIMES] = crc32(ascii(times).encode())
+    return builder.digests
 
 
 def differ(recorded: Digests, present: Digests) -> bool:
@@ -93,7 +93,7 @@ def _path(parent: int, name: object) -> int:
     return crc32(ascii(name).encode(), parent) | 2
 
 
-class _Walk:
+class _DigestBuilder:
     def __init__(self) -> None:
         self.digests: Digests = {0: 0}
         self._counts: dict[int, int] = {}

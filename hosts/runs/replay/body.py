@@ -50,7 +50,7 @@ from quorate.hosts.runs.rows import (
     kind_of,
     label,
 )
-from quorate.hosts.runs.steps import StepCall, current_run, current_voice, last_step
+from quorate.hosts.runs.steps import StepCall, current_run, current_step, last_step
 from quorate.hosts.runs.waiting_undo import MISTAKES, mark_of, origins, suggests_bug
 from quorate.hosts.user_code.failures import text_of
 from quorate.hosts.user_code.value_validation import encoded
@@ -155,7 +155,7 @@ class Body:
         self.sequencer.scheduler.on_handling = self._notice
         self._refusals = 0
         self.calls = BodyScope(self, run, rows)
-        self.on_full: Callable[[], object] = tuple[str, ...]
+        self.on_full: Callable[[], object] = lambda: None
         """Called when the journal first has no room for a call of this execution."""
         self._is_full = False
         self.calls.matcher.on_full = self._warn_of_full_journal
@@ -181,7 +181,7 @@ class Body:
 
     async def _main(self, agent: object, around: AbstractContextManager[None]) -> None:
         last_step.set("")
-        current_voice.set(None)
+        current_step.set(None)
         try:
             current_run.set(None)  # or the waits of the check would count as the body's
             check_asyncio()
@@ -388,7 +388,7 @@ class Body:
             await self._refuse(asyncio.CancelledError())
         if request.kind == "step":
             self._asked.add(request.name)
-            if strand is not None and strand.number == 1:  # the main task
+            if strand is not None and strand.is_main:
                 sequencer.failures.note_main_step(request.name)
         sequencer.ask(request)
         if request.recorded is not None:
@@ -527,14 +527,11 @@ class Body:
 
 def _digests(call: StepCall) -> Digests | None:
     function: Any = call.fn
-    if isinstance(function, partial) and not call.is_internal:  # a step takes no keywords itself
-        return digests_of((*function.args, *call.args), function.keywords)
-    if not call.args or call.is_internal:
+    if call.is_internal or not call.compares_arguments:
         return None
-    # Any durable method of a chat can answer a question, whose messages get new timestamps.
-    module = getattr(call.fn, "__module__", None) or ""
-    is_of_chat = module.startswith("quorate.hosts.ai.") and not is_proxy_method(call.fn)
-    return None if is_of_chat else digests_of(call.args, {})
+    if isinstance(function, partial):  # a step takes no keywords itself
+        return digests_of((*function.args, *call.args), function.keywords)
+    return digests_of(call.args, {}) if call.args else None
 
 
 @lru_cache(maxsize=1024)

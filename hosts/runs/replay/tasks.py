@@ -127,6 +127,11 @@ class BodyTask(Coroutine[Any, Any, Any]):
             self.race = parent.race
             self.winners = parent.winners
 
+    @property
+    def is_main(self) -> bool:
+        """Whether it runs the durable method itself."""
+        return self.number == 1
+
     def belongs_to(self, scheduler: Scheduler) -> bool:
         return self._scheduler is scheduler
 
