@@ -92,7 +92,7 @@ async def put_once(
     asked_id = change.get("request_id")
     work = idempotent_attempt({"delivery": delivery})
     is_plain = not (delivery or asked_id)
-    recipient = Recipient(f"put into {ref.name}", f"queue {ref.name!r}", "put", is_plain)
+    recipient = Recipient(f"put into {ref.name}", f"queue {ref.name!r}", "put", is_plain, "put")
 
     def plain_content() -> str:
         canonical = map(codec.canonical, values.values())

@@ -12,7 +12,7 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Protocol, Self
 
 from quorate.core.calls.background_calls import until_answered
 from quorate.core.calls.caller import Caller, Effect, calling_as, current_caller
@@ -56,6 +56,8 @@ class Recipient(NamedTuple):
     method: str = ""
     is_plain: bool = False
     """Whether it is a message that names neither a `delivery` nor a `request_id`."""
+    kind: Literal["ask", "tell", "put", "publish", ""] = ""
+    """How a message is sent. Records of doubts store it."""
 
     def __str__(self) -> str:
         return f"{self.method:.60}() of {self.target:.100}"
@@ -68,12 +70,14 @@ def is_plain(options: Mapping[str, Any] | None) -> bool:
 
 def ask_of(agent: str, method: str, options: Mapping[str, Any] | None) -> Recipient:
     """Return the recipient of an ask with these options."""
-    return Recipient(f"ask {method} {agent}", f"agent {agent!r}", method, is_plain(options))
+    label = f"ask {method} {agent}"
+    return Recipient(label, f"agent {agent!r}", method, is_plain(options), "ask")
 
 
 def tell_to(agent: str, method: str, options: Mapping[str, Any] | None) -> Recipient:
     """Return the recipient of a tell with these options."""
-    return Recipient(f"tell {method} to {agent}", f"agent {agent!r}", method, is_plain(options))
+    label = f"tell {method} to {agent}"
+    return Recipient(label, f"agent {agent!r}", method, is_plain(options), "tell")
 
 
 def stem_of(id_: str) -> str:
@@ -329,7 +333,8 @@ class IdempotentAttempt(Caller):
         if effect.transport is None or self.leaves_to_turn():
             return effect.make()
         name, options = effect.resource.name, effect.options
-        recipient = Recipient(f"publish {name}", f"topic {name!r}", "publish", is_plain(options))
+        label = f"publish {name}"
+        recipient = Recipient(label, f"topic {name!r}", "publish", is_plain(options), "publish")
         if options.get("consistency") not in (None, "strong"):
             self.on_named_message(recipient)
             return effect.make()

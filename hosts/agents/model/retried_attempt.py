@@ -55,8 +55,9 @@ class _Sent:
         """The stems that they have put in doubt."""
 
 
-def _kind_of(recipient: Recipient) -> str:
-    return f"{recipient.label.partition(' ')[0]} {recipient.method}"
+def _method_key(recipient: Recipient) -> str:
+    """Return the key of a message in `Doubts.methods`."""
+    return f"{recipient.kind} {recipient.method}"
 
 
 class RetriedAttempt(IdempotentAttempt):
@@ -89,11 +90,13 @@ class RetriedAttempt(IdempotentAttempt):
 
     def was_plain(self, recipient: Recipient, content: Callable[[], str]) -> bool:
         calls = self._earlier.calls
-        is_known = self._earlier.methods.get(_kind_of(recipient), False)
+        is_known = self._earlier.methods.get(_method_key(recipient), False)
         return is_known or (bool(calls) and self._stem(recipient, content()) in calls)
 
     def _note_kind(self, recipient: Recipient) -> None:
-        kind = _kind_of(recipient)
+        if not recipient.kind:
+            return
+        kind = _method_key(recipient)
         methods = self._doubts.methods
         is_plain = recipient.is_plain and methods.get(kind, True)
         if kind not in self._earlier.methods and methods.get(kind) != is_plain:
