@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 SCOPE: Final = "released"
 
 
-class Member(Protocol):
+class GroupReader(Protocol):
     """The part of `Group` that this module uses."""
 
     @property
@@ -59,7 +59,7 @@ def borrowed_fence() -> Fence | None:
 
 
 async def check_claims(
-    group: Member, fence: Fence | None, level: str, timeout: float | None
+    group: GroupReader, fence: Fence | None, level: str, timeout: float | None
 ) -> None:
     """Raise `LockLost` unless the claims of a fence are held, or were released, in this state.
 

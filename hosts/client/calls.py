@@ -7,13 +7,21 @@ conversion, retries and stream resumption happen in the client, with the same co
 import asyncio
 import math
 from collections import deque
+from contextlib import suppress
 from functools import partial
 from itertools import count, islice, starmap
 from typing import Any, Final, cast
 
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.calls.retry import Backoff, Retry
-from quorate.core.errors import MailboxFull, OutcomeUnknown, Overloaded, QuorateError, UsageError
+from quorate.core.errors import (
+    MailboxFull,
+    OutcomeUnknown,
+    Overloaded,
+    QuorateError,
+    Unsupported,
+    UsageError,
+)
 from quorate.core.group import fingerprints
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.system.fence import Fence
@@ -374,12 +382,14 @@ class RemoteCalls:
             options["request_id"] = tell.options["request_id"]
         starting: StartOptions | None = tell.options.get(KNOWN, NO_TYPE_INFO).starts
         retry = retry_fields(tell.retry)
-        try:
+        words = None
+        with suppress(UsageError):  # invalid start options must not cost the letter
             until = self._now() + link.timeout_s
             words = starting and (starting.at_once() or await starting(until))
-            message = tell.target, tell.method, tell.body, options, words
+        message = tell.target, tell.method, tell.body, options, words
+        try:
             await link.change("agents.keep_dead_tell", link.timeout_s, id_, message, retry, why)
-        except UsageError:  # a host of the previous release, or start options that are invalid
+        except Unsupported:  # the host has not announced that call
             call = tell.method, tell.body, options.get("consistency"), retry
             request_id = options.get("request_id", "")
             await link.change(

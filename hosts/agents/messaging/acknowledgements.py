@@ -20,8 +20,8 @@ REMEMBERED_S: Final = 90.0
 """An acknowledgement can be repeated for this long, unless that many others have followed it."""
 
 
-class Acknowledgements:
-    """The kept tells that one host has sent here. It is their `Keeper` on this host."""
+class TellAcknowledger:
+    """Acknowledges the kept tells that one host has sent here, as their `TellObserver`."""
 
     def __init__(self, context: AgentContext, parts: AgentParts, origin: str) -> None:
         self._origin = origin
@@ -41,7 +41,7 @@ class Acknowledgements:
         return bool(self.unfinished or self._unsent or self._recent or self._older)
 
     def on_ended(self, tell: Message) -> None:
-        """See `Keeper`. The tells that end in one iteration of the event loop share an envelope."""
+        """See `TellObserver`. The tells that end in one loop iteration share an envelope."""
         if tell.id in self.unfinished:
             self.unfinished.remove(tell.id)
             if not self._unsent:
@@ -49,7 +49,7 @@ class Acknowledgements:
             self._unsent.append(tell.id)
 
     def on_unhandled(self, target: str, tell: Message, why: str, cause: Cause) -> None:
-        """See `Keeper`. This host lists the dead letter only if the sender cannot be told."""
+        """See `TellObserver`. This host lists the dead letter only if the sender is unreachable."""
         self.unfinished.discard(tell.id)
         self._envelopes.add(
             self._origin,

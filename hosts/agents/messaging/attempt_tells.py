@@ -15,6 +15,7 @@ from quorate.hosts.agents.model.repeated_attempts import (
     IdempotentAttempt,
     arguments_digest,
     idempotent_attempt,
+    note_named_message,
     tell_to,
 )
 
@@ -22,9 +23,9 @@ from quorate.hosts.agents.model.repeated_attempts import (
 def tell_once(caller: Caller, to: To, args: Args, kwargs: Named, *, durable: bool) -> bool:
     """Hand a tell to its caller. Return False if it must be sent as usual."""
     note_error_handling()
-    if to.options and to.options.get("delivery") and (attempt := idempotent_attempt()):
+    if to.options and to.options.get("delivery"):
         recipient = tell_to(to.agent, to.method, to.options)
-        to.calls.own_loop.call(partial(attempt.on_named_message, recipient))
+        to.calls.own_loop.call(partial(note_named_message, recipient))
     if isinstance(caller, RunCaller) and caller.record_tell(to, args, kwargs, durable=durable):
         return True
     work = idempotent_attempt(to.options)

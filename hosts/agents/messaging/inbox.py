@@ -24,7 +24,7 @@ from quorate.core.values.codec import Malformed
 from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.activation.mailbox import deadline_of
-from quorate.hosts.agents.messaging.acknowledgements import Acknowledgements
+from quorate.hosts.agents.messaging.acknowledgements import TellAcknowledger
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.envelope_batcher import unpacked
 from quorate.hosts.agents.messaging.forwarding import ForwardingEntry, ForwardingTable
@@ -49,7 +49,7 @@ class Peer:
 
     __slots__ = ("_inbox", "host", "program", "tells")
 
-    def __init__(self, inbox: Inbox, host: str, tells: Acknowledgements) -> None:
+    def __init__(self, inbox: Inbox, host: str, tells: TellAcknowledger) -> None:
         self._inbox = inbox
         self.host = host
         self.program = Sender(host)
@@ -278,7 +278,7 @@ class Inbox:
 
     def _peer(self, host: str) -> Peer:
         if host not in self._peers:
-            self._peers[host] = Peer(self, host, Acknowledgements(self._context, self._parts, host))
+            self._peers[host] = Peer(self, host, TellAcknowledger(self._context, self._parts, host))
         return self._peers[host]
 
     def _message(self, origin: str, envelope: MessageEnvelope, hops: int) -> Message:

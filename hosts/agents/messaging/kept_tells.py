@@ -62,7 +62,7 @@ class UnhandledTell(NamedTuple):
 
 
 class KeptTells:
-    """The plain tells of one host. It is their `Keeper` while they are on this host."""
+    """The plain tells of one host. It is their `TellObserver` while they are on this host."""
 
     def __init__(
         self, context: AgentContext, parts: AgentParts, resend: Callable[[UnhandledTell], None]
@@ -183,10 +183,10 @@ class KeptTells:
     # --- outcomes ---------------------------------------------------------------------------------
 
     def on_ended(self, tell: Message) -> None:
-        """See `Keeper`. A tell that ends on this host needs no acknowledgement."""
+        """See `TellObserver`. A tell that ends on this host needs no acknowledgement."""
 
     def on_unhandled(self, target: str, tell: Message, why: str, cause: Cause) -> None:
-        """See `Keeper`. The tell becomes a dead letter that can be retried."""
+        """See `TellObserver`. The tell becomes a dead letter that can be retried."""
         assert isinstance(tell, OutgoingMessage) and tell.sender is not None
         body = tell.kept_body or wire.encode_call(tell.args, {}, tell.method)
         given = tell.options or {}

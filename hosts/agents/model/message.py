@@ -81,7 +81,7 @@ class Origin(Protocol):
     def answer(self, id_: int, ok: bool, value: object, flags: int) -> None: ...
 
 
-class Keeper(Protocol):
+class TellObserver(Protocol):
     """Learns what becomes of a plain tell: its sender, or its proxy on another host."""
 
     def on_ended(self, tell: Message, /) -> None:
@@ -162,7 +162,7 @@ class Message:
             self.level = options.get("consistency")
             self.stops = options.get("on_cancel") == "stop"
         self.origin: Origin | None = None
-        self.keeper: Keeper | None = None
+        self.keeper: TellObserver | None = None
         self.id = 0
         """The number under which `origin` waits for the answer."""
         self.came_at = 0.0

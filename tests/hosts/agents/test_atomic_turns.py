@@ -40,7 +40,7 @@ class Log(quorate.Agent):
         return None
 
 
-class Desk(quorate.Agent):
+class Sender(quorate.Agent):
     async def act(self):
         return await script[-1](self, self.agents.get(Log, "log"))
 
@@ -75,13 +75,13 @@ class Desk(quorate.Agent):
         return await self.state.get("visits", default=0)
 
 
-class SharingDesk(Desk):
+class SharingSender(Sender):
     share_commits = True
 
 
 @asynccontextmanager
-async def desk_on(size, cls=Desk):
-    """Yield a host, and its proxy for a desk whose log is on another host if there is one."""
+async def agent_on(size, cls=Sender):
+    """Yield a host, and its proxy for an agent whose log is on another host if there is one."""
     seen.clear()
     async with VirtualCluster.local(size) as cluster:
         for host in cluster.hosts.values():
@@ -90,19 +90,19 @@ async def desk_on(size, cls=Desk):
             await host.agents.ready(30)
         home = cluster.hosts["a"]
         await home.agents.start(Log, "log", hints={"host": host.id})
-        desk = home.agents.get(cls, "desk", hints={"host": "a"})
-        await desk.visit()
+        agent = home.agents.get(cls, "agent", hints={"host": "a"})
+        await agent.visit()
         try:
-            yield home, desk
+            yield home, agent
         finally:
             while tasks:
                 tasks.pop().cancel()
 
 
-async def run_turn(desk, act):
+async def run_turn(agent, act):
     script[:] = [act]
     try:
-        return await desk.act()
+        return await agent.act()
     finally:
         await pause(2)
 
@@ -114,33 +114,33 @@ async def jobs_of(host):
 # --- waiting for what only the commit sends -------------------------------------------------------
 
 WAITS = {
-    "ask": lambda desk, log, job: log.read(),
-    "pending ask": lambda desk, log, job: log.ask.read(),
-    "retried ask": lambda desk, log, job: log.options(retry=3).read(),
-    "urgent ask": lambda desk, log, job: log.options(priority="high").read(),
-    "ask in a task": lambda desk, log, job: asyncio.create_task(log.read()),
-    "stream": lambda desk, log, job: anext(log.lines()),
-    "run": lambda desk, log, job: log.order(),
-    "stop": lambda desk, log, job: desk.agents.stop("log"),
-    "job": lambda desk, log, job: job,
-    "get": lambda desk, log, job: desk.agents.queue("jobs").get(job.id),
-    "take": lambda desk, log, job: anext(desk.agents.queue("jobs").take()),
+    "ask": lambda agent, log, job: log.read(),
+    "pending ask": lambda agent, log, job: log.ask.read(),
+    "retried ask": lambda agent, log, job: log.options(retry=3).read(),
+    "urgent ask": lambda agent, log, job: log.options(priority="high").read(),
+    "ask in a task": lambda agent, log, job: asyncio.create_task(log.read()),
+    "stream": lambda agent, log, job: anext(log.lines()),
+    "run": lambda agent, log, job: log.order(),
+    "stop": lambda agent, log, job: agent.agents.stop("log"),
+    "job": lambda agent, log, job: job,
+    "get": lambda agent, log, job: agent.agents.queue("jobs").get(job.id),
+    "take": lambda agent, log, job: anext(agent.agents.queue("jobs").take()),
 }
 
 
 @SIZES
 async def test_a_wait_for_a_deferred_tell_or_job_is_refused_and_leaves_nothing(size):
-    async with desk_on(size) as (host, desk):
+    async with agent_on(size) as (host, agent):
         for wait in WAITS.values():
 
-            async def act(desk, log, wait=wait):
-                await desk.visit()
+            async def act(agent, log, wait=wait):
+                await agent.visit()
                 log.tell.note("told")
-                await wait(desk, log, await desk.agents.queue("jobs").put("put"))
+                await wait(agent, log, await agent.agents.queue("jobs").put("put"))
 
             with pytest.raises(quorate.UsageError, match=r'commits.*delivery="at_most_once"'):
-                await run_turn(desk, act)
-            assert (seen, await jobs_of(host), await desk.visits()) == ([], [], 1)
+                await run_turn(agent, act)
+            assert (seen, await jobs_of(host), await agent.visits()) == ([], [], 1)
 
 
 @pytest.mark.parametrize("checker", [calls, agent_service, queue_module])
@@ -153,38 +153,38 @@ def test_injected_bug_a_wait_is_not_refused(checker, monkeypatch):
 
 @SIZES
 async def test_a_turn_that_catches_the_refusal_commits_its_tell_and_job_once(size):
-    async def act(desk, log):
+    async def act(agent, log):
         log.tell.note("told")
-        job = await desk.agents.queue("jobs").put("put")
+        job = await agent.agents.queue("jobs").put("put")
         for wait in WAITS.values():
             with pytest.raises(quorate.UsageError):
-                await wait(desk, log, job)
+                await wait(agent, log, job)
 
-    async with desk_on(size) as (host, desk):
-        await run_turn(desk, act)
+    async with agent_on(size) as (host, agent):
+        await run_turn(agent, act)
         assert (seen, await jobs_of(host)) == (["told"], ["put"])
 
 
 @SIZES
 async def test_a_wait_that_needs_nothing_deferred_is_not_refused(size):
-    async def act(desk, log):
-        jobs = desk.agents.queue("jobs")
+    async def act(agent, log):
+        jobs = agent.agents.queue("jobs")
         await log.note("asked")
         log.options(delivery="at_most_once").tell.note("at once")
         log.options(delivery="exactly_once").tell.note("may be passed")
         assert await log.read() == ["asked", "at once"]
         log.tell.note("deferred")
-        desk.me.tell.visit()
-        assert await desk.me.visits() == 1
-        assert await desk.agents.get(Log, "other log").read() == ["asked", "at once"]
+        agent.me.tell.visit()
+        assert await agent.me.visits() == 1
+        assert await agent.agents.get(Log, "other log").read() == ["asked", "at once"]
         early = await jobs.put("at once", delivery="at_most_once")
         await (await jobs.put("cancelled")).cancel()
         await (await anext(jobs.take())).done("result")
         await jobs.put("deferred")
         assert await early == "result" and (await jobs.get(early.id)).status == "done"
 
-    async with desk_on(size) as (host, desk):
-        await run_turn(desk, act)
+    async with agent_on(size) as (host, agent):
+        await run_turn(agent, act)
         assert seen[2:] == ["may be passed", "deferred"]
         assert [job.value async for job in host.queue("jobs").take(wait=False)] == ["deferred"]
 
@@ -194,13 +194,13 @@ async def test_a_task_of_a_turn_that_has_returned_waits_for_its_tell_and_job():
         seen.append(await log.read())
         seen.append(await job)
 
-    async def act(desk, log):
+    async def act(agent, log):
         log.tell.note("told")
-        desk.task = asyncio.create_task(follow(log, await desk.agents.queue("jobs").put(7)))
+        agent.task = asyncio.create_task(follow(log, await agent.agents.queue("jobs").put(7)))
 
-    async with desk_on(3) as (host, desk):
+    async with agent_on(3) as (host, agent):
         worker = asyncio.create_task(host.queue("jobs").work(str))
-        await run_turn(desk, act)
+        await run_turn(agent, act)
         assert seen == ["told", ["told"], "7"]
         worker.cancel()
 
@@ -212,40 +212,43 @@ async def tick():
     seen.append("tick")
 
 
-async def change_everything(desk, _):
-    desk.ticker.cancel()
-    desk.timer(lambda: seen.append("late"), after=0.5)
-    await desk.visit()
-    await desk.stop()
+async def change_everything(agent, _):
+    agent.ticker.cancel()
+    agent.timer(lambda: seen.append("late"), after=0.5)
+    await agent.visit()
+    await agent.stop()
 
 
 @SIZES
 @pytest.mark.parametrize("failure", ["raises", "commit", "shared commit"])
 async def test_a_failed_turn_neither_stops_its_agent_nor_changes_its_timers(size, failure):
-    async def start_ticker(desk, _):
-        desk.ticker = desk.timer(tick, every=1)
+    async def start_ticker(agent, _):
+        agent.ticker = agent.timer(tick, every=1)
 
-    async def act(desk, log):
-        await change_everything(desk, log)
+    async def act(agent, log):
+        await change_everything(agent, log)
         if failure == "raises":
             raise ValueError("declined")
 
     async def refuse(*_):
         raise quorate.NotCommitted("refused")
 
-    async with desk_on(size, SharingDesk if failure == "shared commit" else Desk) as (_, desk):
-        await run_turn(desk, start_ticker)
+    async with agent_on(size, SharingSender if failure == "shared commit" else Sender) as (
+        _,
+        agent,
+    ):
+        await run_turn(agent, start_ticker)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(Activation, "commit", refuse)
             script[:] = [act]
-            failed, _ = await asyncio.gather(desk.act(), desk.visits(), return_exceptions=True)
+            failed, _ = await asyncio.gather(agent.act(), agent.visits(), return_exceptions=True)
         assert isinstance(failed, ValueError | quorate.NotCommitted)
         seen.clear()
         await pause(3)
-        assert (seen, await desk.visits()) == (["tick"] * 3, 1)
+        assert (seen, await agent.visits()) == (["tick"] * 3, 1)
 
-        await run_turn(desk, change_everything)
-        assert await desk.visits() == 0
+        await run_turn(agent, change_everything)
+        assert await agent.visits() == 0
 
 
 @pytest.mark.parametrize("failure", ["raises", "commit", "shared commit"])
@@ -257,18 +260,19 @@ def test_injected_bug_a_failed_turn_is_not_taken_back(failure, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("cls", "failure"), [(Desk, "no answer"), (Desk, "interrupted"), (SharingDesk, "no answer")]
+    ("cls", "failure"),
+    [(Sender, "no answer"), (Sender, "interrupted"), (SharingSender, "no answer")],
 )
 async def test_a_turn_that_may_have_committed_keeps_its_timers_and_its_agent(cls, failure):
-    async def start_ticker(desk, _):
-        desk.ticker = desk.timer(tick, every=1000)
+    async def start_ticker(agent, _):
+        agent.ticker = agent.timer(tick, every=1000)
 
-    async def act(desk, _):
-        desk.ticker.cancel()
-        desk.timer(lambda: seen.append(desk.ticker.over), after=10)
-        await desk.visit()
-        if cls is Desk:  # otherwise it would wait for the earlier turn, and share no commit
-            await desk.stop()
+    async def act(agent, _):
+        agent.ticker.cancel()
+        agent.timer(lambda: seen.append(agent.ticker.over), after=10)
+        await agent.visit()
+        if cls is Sender:  # otherwise it would wait for the earlier turn, and share no commit
+            await agent.stop()
 
     commit = TurnBuffer.commit
 
@@ -278,74 +282,74 @@ async def test_a_turn_that_may_have_committed_keeps_its_timers_and_its_agent(cls
             await pause(1000)
         raise quorate.OutcomeUnknown("no answer")
 
-    async with desk_on(1, cls) as (_, desk):
-        await run_turn(desk, start_ticker)
+    async with agent_on(1, cls) as (_, agent):
+        await run_turn(agent, start_ticker)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(TurnBuffer, "commit", lose_answer)
             patch.setattr(cls, "turn_timeout_s", 2)
             script[:] = [act]
-            ahead = [desk.visit()] if cls is SharingDesk else []  # the timer waits for its commit
-            calls = *ahead, desk.act()
+            ahead = [agent.visit()] if cls is SharingSender else []  # the timer waits for it
+            calls = *ahead, agent.act()
             *_, failed = await asyncio.gather(*calls, return_exceptions=True)
         assert isinstance(failed, quorate.OutcomeUnknown)
         await pause(11)
-        assert (seen, await desk.visits()) == ([True], 2 + len(ahead))
+        assert (seen, await agent.visits()) == ([True], 2 + len(ahead))
 
 
 async def test_an_unknown_outcome_that_the_method_raises_takes_its_timers_back():
-    async def act(desk, _):
-        desk.timer(tick, after=1)
+    async def act(agent, _):
+        agent.timer(tick, after=1)
         raise quorate.OutcomeUnknown("of an ask")
 
-    async with desk_on(1) as (_, desk):
+    async with agent_on(1) as (_, agent):
         with pytest.raises(quorate.OutcomeUnknown):
-            await run_turn(desk, act)
+            await run_turn(agent, act)
         await pause(2)
         assert not seen
 
 
 @pytest.mark.parametrize("change", ["cancel", "stop"])
 async def test_a_failed_turn_does_not_take_back_what_a_background_task_did(change):
-    async def apply(desk):
+    async def apply(agent):
         if change == "stop":
-            await desk.stop()
+            await agent.stop()
         else:
-            desk.ticker.cancel()
+            agent.ticker.cancel()
 
-    async def start(desk, _):
+    async def start(agent, _):
         async def apply_later():
-            await desk.go.wait()
-            await apply(desk)
+            await agent.go.wait()
+            await apply(agent)
 
-        desk.go = asyncio.Event()
-        desk.ticker = desk.timer(tick, after=10)
+        agent.go = asyncio.Event()
+        agent.ticker = agent.timer(tick, after=10)
         tasks.append(asyncio.create_task(apply_later()))
 
-    async def act(desk, _):
-        await apply(desk)
-        desk.go.set()
+    async def act(agent, _):
+        await apply(agent)
+        agent.go.set()
         await pause(1)
         raise ValueError("declined")
 
-    async with desk_on(1) as (_, desk):
-        await run_turn(desk, start)
+    async with agent_on(1) as (_, agent):
+        await run_turn(agent, start)
         with pytest.raises(ValueError, match="declined"):
-            await run_turn(desk, act)
+            await run_turn(agent, act)
         await pause(11)
-        assert (seen, await desk.visits()) == ([], 0 if change == "stop" else 1)
+        assert (seen, await agent.visits()) == ([], 0 if change == "stop" else 1)
 
 
 async def test_a_timer_that_sets_itself_again_outlasts_a_failure():
-    async def act(desk, _):
+    async def act(agent, _):
         async def poll():
             await tick()
-            desk.timer(poll, after=0.8)
+            agent.timer(poll, after=0.8)
             raise ConnectionError("the service is down")
 
-        desk.timer(poll, after=0)
+        agent.timer(poll, after=0)
 
-    async with desk_on(1) as (_, desk):
-        await run_turn(desk, act)
+    async with agent_on(1) as (_, agent):
+        await run_turn(agent, act)
         assert seen == ["tick"] * 3
 
 
@@ -356,13 +360,13 @@ def test_injected_bug_a_failure_ends_a_timer_that_sets_itself_again(monkeypatch)
 
 
 async def test_a_timer_that_a_failed_turn_has_set_is_warned_of(usage_log):
-    async def act(desk, _):
-        desk.timer(tick, after=1)
+    async def act(agent, _):
+        agent.timer(tick, after=1)
         raise ValueError("declined")
 
-    async with desk_on(1) as (_, desk):
+    async with agent_on(1) as (_, agent):
         with suppress(ValueError):
-            await run_turn(desk, act)
+            await run_turn(agent, act)
         assert not seen and len(usage_log()) == 1
 
 
@@ -377,58 +381,58 @@ LATER = {
 }
 
 
-async def start_closer(desk, log):
-    """Start a task that calls each function in `desk.tickets` with the log."""
+async def start_closer(agent, log):
+    """Start a task that calls each function in `agent.tickets` with the log."""
 
     async def close_tickets():
         while True:
-            (await desk.tickets.get())(log)
+            (await agent.tickets.get())(log)
 
-    desk.tickets = asyncio.Queue()
+    agent.tickets = asyncio.Queue()
     tasks.append(asyncio.create_task(close_tickets()))
 
 
 @SIZES
-@pytest.mark.parametrize("cls", [Desk, SharingDesk])
+@pytest.mark.parametrize("cls", [Sender, SharingSender])
 async def test_no_message_of_a_task_passes_the_tells_of_a_turn_that_has_returned(size, cls):
-    async with desk_on(size, cls) as (_, desk):
-        await run_turn(desk, start_closer)
+    async with agent_on(size, cls) as (_, agent):
+        await run_turn(agent, start_closer)
         for close in LATER.values():
 
-            async def act(desk, log, close=close):
+            async def act(agent, log, close=close):
                 log.tell.note("opened")
-                desk.tickets.put_nowait(close)
+                agent.tickets.put_nowait(close)
 
-            await run_turn(desk, act)
-            await asyncio.gather(desk.visit(), desk.act(), desk.visit())
+            await run_turn(agent, act)
+            await asyncio.gather(agent.visit(), agent.act(), agent.visit())
             await pause(1)
         assert seen == ["opened", "closed"] * 2 * len(LATER)
 
 
 @pytest.mark.parametrize("how", ["stored tell", "timer", "reminder", "step", "large step", "job"])
 async def test_no_message_passes_the_tells_of_any_kind_of_turn(how):
-    async def act(desk, log):
+    async def act(agent, log):
         log.tell.note("opened")
-        desk.tickets.put_nowait(LATER["tell"])
+        agent.tickets.put_nowait(LATER["tell"])
 
     async def handle(_):
-        await desk.act()
+        await agent.act()
 
-    async with desk_on(3) as (host, desk):
-        await run_turn(desk, start_closer)
+    async with agent_on(3) as (host, agent):
+        await run_turn(agent, start_closer)
         script[:] = [act]
         if how == "job":
             tasks.append(asyncio.create_task(host.queue("jobs").work(handle)))
             await host.queue("jobs").put(0)
         elif "step" in how:
-            await (desk.act_in_step() if how == "step" else desk.act_in_large_step())
+            await (agent.act_in_step() if how == "step" else agent.act_in_large_step())
         else:
-            await desk.act_later(how)
+            await agent.act_later(how)
         await pause(2)
         assert seen == ["opened", "closed"]
 
 
-@pytest.mark.parametrize("cls", [Desk, SharingDesk])
+@pytest.mark.parametrize("cls", [Sender, SharingSender])
 def test_injected_bug_a_task_does_not_wait_for_the_commit(cls, monkeypatch):
     monkeypatch.setattr(Activation, "uncommitted_teller", lambda *_: None)
     test = test_no_message_of_a_task_passes_the_tells_of_a_turn_that_has_returned
@@ -436,26 +440,26 @@ def test_injected_bug_a_task_does_not_wait_for_the_commit(cls, monkeypatch):
         run_test(test, size=3, cls=cls)
 
 
-@pytest.mark.parametrize("cls", [Desk, SharingDesk])
+@pytest.mark.parametrize("cls", [Sender, SharingSender])
 async def test_a_task_waits_only_for_tells_to_its_receiver_and_outlasts_their_failure(cls):
-    async def act(desk, log):
+    async def act(agent, log):
         log.tell.note("opened")
-        desk.tickets.put_nowait(lambda _: desk.agents.get(Log, "other log").tell.note("other"))
-        desk.tickets.put_nowait(LATER["tell"])
+        agent.tickets.put_nowait(lambda _: agent.agents.get(Log, "other log").tell.note("other"))
+        agent.tickets.put_nowait(LATER["tell"])
 
     commit = Activation.commit
 
     async def refuse_late(activation, *args):
-        if activation.name != "desk":
+        if activation.name != "agent":
             return await commit(activation, *args)
         await pause(1)
         seen.append("refused")
         raise quorate.NotCommitted("refused")
 
-    async with desk_on(3, cls) as (host, desk):
-        await run_turn(desk, start_closer)
+    async with agent_on(3, cls) as (host, agent):
+        await run_turn(agent, start_closer)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(Activation, "commit", refuse_late)
-            await asyncio.gather(run_turn(desk, act), desk.visits(), return_exceptions=True)
+            await asyncio.gather(run_turn(agent, act), agent.visits(), return_exceptions=True)
         assert seen == ["other", "refused", "closed"]
         assert not host.agents.dead_letters()

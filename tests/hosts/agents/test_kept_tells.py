@@ -9,7 +9,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.version import CALL_RULES_VERSION
 from quorate.hosts.agents.messaging import kept_tells
-from quorate.hosts.agents.messaging.acknowledgements import Acknowledgements
+from quorate.hosts.agents.messaging.acknowledgements import TellAcknowledger
 from quorate.hosts.agents.messaging.inbox import Inbox
 from quorate.hosts.agents.messaging.kept_tells import KeptTells
 from quorate.hosts.agents.model import envelope as wire
@@ -164,13 +164,13 @@ async def test_a_lost_acknowledgement_is_repeated(size):
 
 
 def test_injected_bug_acknowledgements_are_forgotten(monkeypatch):
-    inquire = Acknowledgements.on_inquiry
+    inquire = TellAcknowledger.on_inquiry
 
     def forget_first(tells, ids):
         tells._older, tells._recent = [], []
         inquire(tells, ids)
 
-    monkeypatch.setattr(Acknowledgements, "on_inquiry", forget_first)
+    monkeypatch.setattr(TellAcknowledger, "on_inquiry", forget_first)
     with pytest.raises(AssertionError):
         run_test(test_a_lost_acknowledgement_is_repeated, size=3)
 
@@ -325,7 +325,7 @@ async def test_routine_operation_makes_no_dead_letter_and_no_repeat(size, routin
     ("routine", "bug"),
     [
         ("restart of the only host", (Inbox, "has_tell_senders")),
-        ("moves", (Acknowledgements, "on_ended")),
+        ("moves", (TellAcknowledger, "on_ended")),
     ],
 )
 def test_injected_bug_routine_operation_is_taken_for_a_fault(routine, bug, monkeypatch):

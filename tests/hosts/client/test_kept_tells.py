@@ -7,6 +7,9 @@ import pytest
 
 import quorate
 import quorate.sync
+from quorate.hosts.agents.messaging.tell_queues import PendingTell
+from quorate.hosts.agents.model.durable_message import RETRY
+from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.client import dial
 from quorate.hosts.server.rpc.connection import CALLS
 from tests.hosts.client.cluster_support import PATIENT, Line, hosts, scenario, signs, until
@@ -191,6 +194,18 @@ async def test_the_retry_of_a_tell_keeps_its_priority(is_old_host):
             signs["go on"].set()
             await until(lambda: len(started) == 6)
             assert started[2:] == ([0, 1, 2, "lost"] if is_old_host else ["lost", 0, 1, 2])
+
+
+@scenario
+async def test_a_refused_dead_letter_is_not_taken_for_a_host_of_the_previous_release():
+    async with (
+        events_on_last(1) as cluster,
+        quorate.connect(cluster.hosts["a"].admin_address, **PATIENT) as client,
+    ):
+        tell = PendingTell("", "events", "record", encode_call((), {}, ""), {"priority": 7}, RETRY)
+        with pytest.raises(quorate.UsageError, match="priority"):
+            await client.agents._calls._send_dead("1" * 30, tell, "lost")
+        assert not await client.agents.dead_letters()
 
 
 class FewEvents(Events):
