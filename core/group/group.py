@@ -27,7 +27,6 @@ from quorate.core.group import wait_queue
 from quorate.core.group.borrowed_claims import end_released
 from quorate.core.group.cluster_time import ASK_TIME, ClusterTime, ClusterTimers
 from quorate.core.group.command_versions import CommandVersions
-from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.disk_full_results import RemoteResults
 from quorate.core.group.failure_rules import Failure
@@ -112,7 +111,6 @@ class Group:
         self._driver: GroupDriver | None = None
         self.time = ClusterTime(self.clock, lambda: self.machine.time)
         self.timers = ClusterTimers(self.time, self.scheduler)
-        self.suspects = CrashIsolation()
         self.error_log = PersistentErrors(self.clock.monotonic, lambda: self.leader is not None)
         """Where the background loops of this host report the errors that they retry."""
         self.last_led_term = 0

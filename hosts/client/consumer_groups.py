@@ -15,7 +15,6 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.hosts.agents.model.envelope import shortened_trace, writable
 from quorate.hosts.client.connection import AGAIN_MAX_S, AGAIN_S
 from quorate.hosts.client.transport import RemoteTransport
@@ -26,19 +25,20 @@ from quorate.hosts.topics import remote_groups, rows
 from quorate.hosts.topics.consumers import Consumers, Process, hand_back_all
 from quorate.hosts.topics.remote_groups import ROUND_MESSAGES, Answer, ConsumerGroupId, State
 from quorate.hosts.user_code import failures
+from quorate.hosts.workers.crash_gate import CrashGate
 
 WAIT_S: Final = 5.0
 """How long one request waits for a message. The next one has a fresh state."""
 
 
 class RemoteGroups:
-    """The consumer groups of one client. `apart` is shared with its job workers."""
+    """The consumer groups of one client. `gate` is shared with its job workers."""
 
     grace_s = GRACE_S
 
-    def __init__(self, transport: RemoteTransport, leases: Leases, apart: CrashIsolation) -> None:
+    def __init__(self, transport: RemoteTransport, leases: Leases, gate: CrashGate) -> None:
         self.transport, self.leases = transport, leases
-        self.process = Process(transport, transport.link.loop, apart)
+        self.process = Process(transport, transport.link.loop, gate)
         self.is_leaving = self.is_stopped = False
         self._shares = WeakValueDictionary[ConsumerGroupId, RemoteGroupConsumer]()
         """A share lasts for as long as it has a member or a running task."""
@@ -89,7 +89,6 @@ class RemoteGroupConsumer(Consumers):
         """Whether a member has changed something since the last round was sent."""
         self._is_in_doubt = False
         """Whether a round without an answer may have left claims."""
-        self._isolate_at = 0.0
         self._outdated: set[int] = set()
         """Positions that were held when the cluster was replaced. They may name other messages."""
         self._running: asyncio.Task[None] | None = None
@@ -166,8 +165,8 @@ class RemoteGroupConsumer(Consumers):
             "asking": self._wanted,
             "prefetch": self.prefetch_count,
             "held": [(position, now - since) for position, since in self.held.items()],
-            "suspects": {id_: (at, now - since) for id_, (at, since) in suspects.items()},
-            "may_isolate": now >= self._isolate_at,
+            "suspects": {id_: (at, now - since) for id_, (at, since, _) in suspects.items()},
+            "may_isolate": not self.process.suspect_wait_s(),
         }
         if self.asking:
             state["policy"] = remote_groups.policy_of(next(iter(self.asking)).retry)
@@ -232,11 +231,10 @@ class RemoteGroupConsumer(Consumers):
         """Give the claimed messages to the members. The next round hands back the others."""
         claimed, suspect = answer
         taken = [(at, None if data is None else rows.decode_row(data)) for at, data in claimed]
-        if suspect is not None and (
-            self._is_any_suspect_running() or not self._start_suspect(*suspect)
-        ):
+        if suspect is not None and self.process.suspect_wait_s():  # another has started meanwhile
             taken = [one for one in taken if one[0] != suspect[0]]
-            self._isolate_at = self._now() + SUSPECT_POLL_S
+        elif suspect is not None:
+            self.process.start_suspect(self._id, *suspect)
         self._outdated.difference_update(position for position, _ in taken)
         if min(self._wanted, len(taken)) < len(claimed) or len(claimed) == ROUND_MESSAGES:
             self._is_asked = True

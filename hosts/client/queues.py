@@ -17,12 +17,12 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.hosts.client.subscriptions import wait_for
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, View
 from quorate.hosts.queues.workers import Workers
+from quorate.hosts.workers.crash_gate import CrashGate
 
 ANNOUNCE_S: Final = 20.0
 """How often the host is told that `take()` is still in use. See `consumers.KEPT_S`."""
@@ -32,9 +32,9 @@ ANNOUNCE_AGAIN_S: Final = 2.0
 class RemoteJobs:
     """Provides the methods of `Jobs` that queues use."""
 
-    def __init__(self, transport: RemoteTransport, suspects: CrashIsolation | None = None) -> None:
+    def __init__(self, transport: RemoteTransport, gate: CrashGate) -> None:
         link = self._link = transport.link
-        self.workers = Workers(transport, self, suspects)
+        self.workers = Workers(transport, self, gate)
         self._announcing: asyncio.Task[None] | None = None
         self._is_outdated = asyncio.Event()
         self.workers.consumers.on_change = self._on_consumers_changed

@@ -12,7 +12,6 @@ from quorate.core.coordination.guards.guards import Guards
 from quorate.core.coordination.leases import Leases
 from quorate.core.coordination.name_registry import Registry
 from quorate.core.errors import QuorateError
-from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
 from quorate.hosts.api import health as health
 from quorate.hosts.api import shards as shards
@@ -30,6 +29,7 @@ from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.operations import table as table
 from quorate.hosts.runs.runs import Runs
 from quorate.hosts.user_code.call_user_code import call_to_end
+from quorate.hosts.workers.crash_gate import CrashGate
 
 GIVE_UP_S: Final = 2.0
 """The time limit for revoking leases at shutdown. Leases that are not revoked expire."""
@@ -51,9 +51,9 @@ class ClientServices:
         self.owners = OwnerLeases(transport, "(a client)", ttl_s)
         self.runs = Runs(transport, cast(Any, RemoteRunService(transport)))
         self.calls = RemoteCalls(transport, self.runs)
-        suspects = CrashIsolation()
-        self.jobs = RemoteJobs(transport, suspects)
-        self.groups = RemoteGroups(transport, self.leases, suspects)
+        gate = CrashGate()
+        self.jobs = RemoteJobs(transport, gate)
+        self.groups = RemoteGroups(transport, self.leases, gate)
         services: tuple[Any, Any, Any] = (
             RemoteAgentService(transport, self.calls, self.owners),
             self.jobs,

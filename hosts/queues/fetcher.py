@@ -22,8 +22,8 @@ from quorate.core.machine.jobs.job_rows import DECLINED_MAX_S, Verb
 from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS
 from quorate.core.system.tasks import resolve, settle, start_task
 from quorate.hosts.queues.capacity import Capacity
-from quorate.hosts.queues.crash_isolation import Isolation, IsolationSlot
 from quorate.hosts.queues.worker_messages import CALL_S, Report, Source, Turn, View, size_of
+from quorate.hosts.workers.crash_gate import Place
 
 LAST_CALL_S: Final = 1.0
 CONFIRM_S: Final = 0.1
@@ -38,7 +38,6 @@ class Process(Protocol):
     """The parts of `Workers` that a fetcher uses."""
 
     source: Source
-    isolation: Isolation
 
     def new_id(self) -> int: ...
     def is_open(self) -> bool: ...
@@ -50,9 +49,8 @@ class Process(Protocol):
         self, queue: str, reports: Sequence[Report], take: Take, *, on_full: Callable[[], None]
     ) -> list[View]: ...
     async def report(self, queue: str, id_: str, token: int, verdict: tuple[Verb, Any]) -> None: ...
-    def hand_back(
-        self, queue: str, jobs: Sequence[Any], place: IsolationSlot | None = None
-    ) -> object: ...
+    def enter(self) -> Place: ...
+    def hand_back(self, queue: str, jobs: Sequence[Any], place: Place | None = None) -> object: ...
 
 
 @dataclass(eq=False, repr=False)
@@ -78,7 +76,7 @@ class JobFetcher:
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[asyncio.Future[View | None], object] = {}
         """With a capacity, each value is the task that waits."""
-        self._unsent: deque[tuple[Report, IsolationSlot]] = deque()
+        self._unsent: deque[tuple[Report, Place]] = deque()
         self._confirmed: asyncio.Future[None] | None = None
         """Done when the reports in `_unsent` are confirmed."""
         self._woken: asyncio.Future[int | None] | None = None
@@ -112,7 +110,7 @@ class JobFetcher:
                 self.wake()
             raise
 
-    def post(self, report: Report, place: IsolationSlot) -> asyncio.Future[None]:
+    def post(self, report: Report, place: Place) -> asyncio.Future[None]:
         """Send a report with the next request, and leave `place` when it is confirmed.
 
         Returns:
@@ -234,7 +232,7 @@ class JobFetcher:
 
     def _accept(self, jobs: list[View]) -> None:
         """Start offered jobs at once. Their confirmation follows."""
-        reservation = self._workers.isolation.enter(is_suspect=False)
+        reservation = self._workers.enter()
         token = jobs[0]["token"]
         self._terms = self._terms._replace(revision=token)
         self._is_listed = True
@@ -281,7 +279,7 @@ class JobFetcher:
         finally:
             resolve(confirmed)
 
-    async def _exchange(self, sent: list[tuple[Report, IsolationSlot]], mode: int) -> None:
+    async def _exchange(self, sent: list[tuple[Report, Place]], mode: int) -> None:
         # A worker's next job starts only after its last report, so that a crash cannot blame both.
         workers = self._workers
         count = 0 if sent and self._unsent else self._jobs_to_ask()
@@ -290,7 +288,7 @@ class JobFetcher:
             self._confirming.cancel()
             self._confirming = None
         # The jobs are this process's from their take on, so a suspect must wait for them.
-        reservation = workers.isolation.enter(is_suspect=False) if take.process else None
+        reservation = workers.enter() if take.process else None
         if (capacity := self._capacity) and count:
             capacity.requested += count
             capacity.blocked.pop(self.wake, None)
@@ -324,7 +322,7 @@ class JobFetcher:
                 started.add(report[0])
                 self._workers.spawn(send(*report))
 
-    def _hand_out(self, jobs: list[View], reservation: IsolationSlot | None, since: float) -> None:
+    def _hand_out(self, jobs: list[View], reservation: Place | None, since: float) -> None:
         """Hand out ordinary jobs first, so that a suspect sees them but not `reservation`."""
         pairs = list(
             zip((future for future in self._waiting if not future.done()), jobs, strict=False)

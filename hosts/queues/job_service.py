@@ -51,6 +51,7 @@ from quorate.hosts.queues.worker_messages import (
 from quorate.hosts.queues.workers import Workers
 from quorate.hosts.queues.writes import Writes, read_job, size_of_job
 from quorate.hosts.user_code.value_validation import check_size
+from quorate.hosts.workers.crash_gate import CrashGate
 from quorate.hosts.workers.doubt_records import DOUBTS
 
 if TYPE_CHECKING:
@@ -94,7 +95,7 @@ class Jobs:
     fresh_since = math.inf
     """See `Source.fresh_since`. Nothing lies between a host and its own workers."""
 
-    def __init__(self, group: Group, is_up: Callable[[str], bool]) -> None:
+    def __init__(self, group: Group, is_up: Callable[[str], bool], gate: CrashGate) -> None:
         self._group = group
         self.writes = Writes(group)
         self._waits = Waits(group, self.writes, self.offered, is_up)
@@ -109,7 +110,7 @@ class Jobs:
         self.expect_waiter = self._waits.expect_waiter
         self.on_snapshot_installed = self.on_stalled = self._waits.on_everything_changed
         self.stop = self._waits.stop
-        self.workers = Workers(group, self, group.suspects)
+        self.workers = Workers(group, self, gate)
 
     async def _await_time(self, left_s: float) -> float:
         """Wait for the cluster time, which every job command carries. Return the seconds left."""

@@ -10,7 +10,6 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from quorate.core.errors import NotFound, QuorateError, Stopped, StorageFull, Unavailable
-from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import Verb, unset_options
@@ -18,10 +17,10 @@ from quorate.core.system.tasks import retrieve_error, shield, start_task
 from quorate.hosts.queues import checks, sigterm
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.consumers import ConsumerRegistry
-from quorate.hosts.queues.crash_isolation import Isolation, IsolationSlot
 from quorate.hosts.queues.fetcher import JobFetcher
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.queues.worker_messages import CALL_S, Report, Source, View
+from quorate.hosts.workers.crash_gate import CrashGate, Place
 
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
@@ -34,6 +33,7 @@ REPORT_S: Final = 6.0
 """How long a stop waits, after the grace period, for the cluster to confirm the last reports."""
 STOPPED: Final = "the host or client of this worker has stopped"
 SUSPECT_POLL_S: Final = 1.0
+_KIND: Final = "job"
 BY_HAND_ALONE_RATIO: Final = 1 / 30
 """The part of its ttl for which a job of `take()` keeps others out. The program may be collecting
 a batch, so the wait must be short."""
@@ -51,7 +51,7 @@ class WorkerHandle(Protocol):
 
 
 class _HeldJob(NamedTuple):
-    place: IsolationSlot
+    place: Place
     ttl_s: float
     expiry: asyncio.TimerHandle
 
@@ -59,13 +59,11 @@ class _HeldJob(NamedTuple):
 class Workers:
     """Takes jobs for one host or client, and drains its workers at shutdown."""
 
-    def __init__(
-        self, transport: GroupTransport, source: Source, suspects: CrashIsolation | None = None
-    ) -> None:
+    def __init__(self, transport: GroupTransport, source: Source, gate: CrashGate) -> None:
         self._transport = transport
         self.source = source
         self.consumers = ConsumerRegistry(transport.clock.monotonic)
-        self.isolation = Isolation(suspects or CrashIsolation())
+        self._gate = gate
         self._fetchers: dict[tuple[str, Take, Capacity | None], JobFetcher] = {}
         self._declared: dict[str, list[dict[str, Any]]] = {}
         """By queue, the options of the handles that are taking jobs."""
@@ -147,7 +145,11 @@ class Workers:
 
     def is_open(self) -> bool:
         """Return whether this process may start jobs."""
-        return self.is_taking() and self.isolation.is_open()
+        return self.is_taking() and not self._gate.closed_s(_KIND)
+
+    def enter(self) -> Place:
+        """Make a suspect job wait for an ordinary one, from before its claim until its end."""
+        return self._gate.enter(Place(self._gate, _KIND))
 
     async def take(
         self,
@@ -157,7 +159,7 @@ class Workers:
         *,
         wait: bool = True,
         capacity: Capacity | None = None,
-    ) -> tuple[View, IsolationSlot] | None:
+    ) -> tuple[View, Place] | None:
         """Take a job for this process.
 
         Args:
@@ -170,11 +172,11 @@ class Workers:
         Returns:
             The job, and its place, which the caller must leave when the job has ended.
         """
-        isolation = self.isolation
+        gate = self._gate
         while True:
             while not self.is_open():
                 await self._wait_active()
-                await isolation.wait_open()
+                await gate.wait(lambda: gate.closed_s(_KIND))
             if wait:
                 job = await self.fetcher(queue, terms, capacity).next()
             elif (job := await self.take_now(queue, terms)) is None:
@@ -182,13 +184,13 @@ class Workers:
             if job is None:
                 continue
             if not job.get("deaths"):
-                place = isolation.enter(is_suspect=False)
-                isolation.start(place, alone_s)
+                place = self.enter()
+                gate.start(place, alone_s)
                 return job, place
             if not self.is_open():
                 self.hand_back(queue, [job])
                 continue
-            place = isolation.enter(is_suspect=job["is_suspect"])
+            place = gate.enter(Place(gate, _KIND, job["deaths"]), is_isolated=job["is_suspect"])
             admitted = None
             try:
                 admitted = await self._admit(queue, terms, job, place, alone_s)
@@ -199,32 +201,31 @@ class Workers:
                 return admitted, place
 
     async def _admit(
-        self, queue: str, terms: Take, job: View, place: IsolationSlot, alone_s: float
+        self, queue: str, terms: Take, job: View, place: Place, alone_s: float
     ) -> View | None:
         """Isolate a job whose worker has died before, and only then let its attempt count.
 
         The job is handed back while it has to wait. Returns None if it went elsewhere meanwhile.
         """
-        isolation = self.isolation
-        suspects = self.isolation.suspects
-        is_alone = not job["is_suspect"] or isolation.is_alone(place)
+        gate = self._gate
+        is_alone = not (job["is_suspect"] and gate.shared_s(place))
         named = terms._replace(id=job["id"], confirm=job_commands.CONFIRM_NONE)
-        if is_alone and suspects.try_enter(place, "job", job["deaths"]):
-            isolation.start(place, alone_s)
+        if is_alone and gate.try_keep_apart(place):
+            gate.start(place, alone_s)
             try:
                 return await self.take_now(queue, named._replace(revision=job["token"]))
             except asyncio.CancelledError:
                 self.hand_back(queue, [job])
                 raise
         await shield(self.hand_back(queue, [job]))
-        while not is_alone and not await isolation.wait_alone(place, SUSPECT_POLL_S):
+        while not is_alone and not await gate.wait(lambda: gate.shared_s(place), SUSPECT_POLL_S):
             if await self._still_waiting(queue, job) is None:
                 return None
         if self.is_taking():
-            await suspects.enter(place, "job", job["deaths"])
+            await gate.keep_apart(place)
         if not self.is_taking() or (now := await self._still_waiting(queue, job)) is None:
             return None
-        isolation.start(place, alone_s)
+        gate.start(place, alone_s)
         return await self.take_now(queue, named._replace(revision=now["revision"]))
 
     async def _still_waiting(self, queue: str, job: View) -> View | None:
@@ -239,7 +240,7 @@ class Workers:
         take = terms._replace(taker=self.new_id(), waiter=0)
         # In its own task, so that a job that arrives after a cancellation is handed back.
         taking = self.spawn(self.exchange(queue, [], take, insists=True))
-        coming = self.isolation.enter(is_suspect=False)
+        coming = self.enter()
         try:
             return next(iter(await shield(taking)), None)
         except asyncio.CancelledError:
@@ -315,12 +316,12 @@ class Workers:
         return self.source.exchange(left_s, queue, reports, take)
 
     def hand_back(
-        self, queue: str, jobs: Sequence[Any], place: IsolationSlot | None = None
+        self, queue: str, jobs: Sequence[Any], place: Place | None = None
     ) -> asyncio.Task[None]:
         """Release jobs that were not started, and then leave `place`."""
         return self.spawn(self._release(queue, jobs, place))
 
-    async def _release(self, queue: str, jobs: Sequence[View], place: IsolationSlot | None) -> None:
+    async def _release(self, queue: str, jobs: Sequence[View], place: Place | None) -> None:
         reports: list[Report] = [(job["id"], job["token"], "release", None) for job in jobs]
         try:
             await with_retries(
@@ -354,7 +355,7 @@ class Workers:
             self._transport.error_log, f"the update of a job of queue {queue!r}", attempt
         )
 
-    def _hold(self, key: tuple[str, str, int], place: IsolationSlot, ttl_s: float) -> None:
+    def _hold(self, key: tuple[str, str, int], place: Place, ttl_s: float) -> None:
         expiry = asyncio.get_running_loop().call_later(ttl_s, self.on_settled, *key, "release")
         self._held[key] = _HeldJob(place, ttl_s, expiry)
 

@@ -15,7 +15,6 @@ from typing import Any, Final, NamedTuple
 
 from quorate.core.coordination.leases import Lease
 from quorate.core.errors import UsageError
-from quorate.core.group.crash_suspect_lock import TIMER_SLACK_S
 from quorate.core.group.watch import AFTER_CATCH_UP
 from quorate.core.machine.commands import Command
 from quorate.core.machine.patterns import Pattern
@@ -29,6 +28,7 @@ from quorate.hosts.topics.consumers import ALONE_S, BATCH_MESSAGES_MAX, Consumer
 from quorate.hosts.topics.group_index import GroupIndex
 from quorate.hosts.topics.message_index import Log, Logs, Waiter
 from quorate.hosts.topics.rows import Row
+from quorate.hosts.workers.crash_gate import TIMER_SLACK_S
 from quorate.hosts.workers.departure import Phase
 from quorate.hosts.workers.doubt_records import DOUBTS
 
@@ -363,9 +363,9 @@ class GroupConsumer(Consumers):
         time = self._group.time
         if (due_ms := index.advance(time.now_ms())) is not None:
             self.check_within(time.seconds_until(due_ms))
-        if index.has_ready_suspects and self._is_any_suspect_running():
-            self.process.apart.on_next_leave(self.check_soon)
-            self.check_within(self._suspects_left_s())
+        if index.has_ready_suspects and (wait_s := self.process.suspect_wait_s()):
+            self.process.gate.on_next_change(self.check_soon)
+            self.check_within(wait_s)
         self._passed = max(group_row[2], self._passed, log.floor)
         for entry in log.after(self._passed):
             if self._pattern.matches(entry.subject):
@@ -374,7 +374,8 @@ class GroupConsumer(Consumers):
         return group_row[2] < self._missed(log) or any(self._available(index))
 
     def _available(self, index: GroupIndex) -> Iterator[Claim]:
-        for claim in index.available(suspects=not self._is_any_suspect_running()):
+        may_isolate = index.has_ready_suspects and not self.process.suspect_wait_s()
+        for claim in index.available(suspects=may_isolate):
             is_own = claim.position in self.held or claim.position in self.finished
             if not is_own and not (claim.lease and claim.lease == self._lease):
                 yield claim
@@ -473,9 +474,7 @@ class GroupConsumer(Consumers):
         if self.held and (left_s := max(self.held.values()) + ALONE_S - self._now()) > 0:
             self.check_within(left_s)
             return False
-        if not self._start_suspect(claim.position, claim.attempts):
-            self.check_within(self.process.apart.on_next_leave(self.check_soon))
-            return False
+        self.process.start_suspect(self._id, claim.position, claim.attempts)
         return True
 
     def _missed(self, log: Log) -> int:

@@ -16,19 +16,20 @@ from typing import Final, Protocol
 
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import Compacted, QuorateError
-from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.group.signals import Signal
 from quorate.core.group.transport import GroupTransport
 from quorate.core.system.clock import Timer
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.rows import Row
+from quorate.hosts.workers.crash_gate import CrashGate, Place
 from quorate.hosts.workers.departure import CLEAN_UP_S
 
 ALONE_S: Final = 5.0
 """The longest time for which one message keeps its group in this process from running others."""
 SUSPECT_S: Final = 60.0
 """The longest time for which a suspect keeps other suspects from running in this process."""
+_KIND: Final = "group"
 HAND_BACK_S: Final = 2.0
 BATCH_S: Final = 0.05
 """After this time, a batch's results are committed, and its other messages are handed back."""
@@ -63,17 +64,33 @@ class Process:
     Args:
         transport: The host's Raft group, or the client's connection.
         loop: Its event loop.
-        apart: Keeps these suspects apart from those of jobs and agents.
+        gate: Shared with the jobs and agents of the process.
     """
 
     def __init__(
-        self, transport: GroupTransport, loop: asyncio.AbstractEventLoop, apart: CrashIsolation
+        self, transport: GroupTransport, loop: asyncio.AbstractEventLoop, gate: CrashGate
     ) -> None:
         self.transport = transport
         self.loop = loop
-        self.apart = apart
-        self.suspects: dict[str, tuple[int, float]] = {}
-        """Group -> the position of the suspect that it runs here, and when that started."""
+        self.gate = gate
+        self.suspects: dict[str, tuple[int, float, Place]] = {}
+        """Group -> the position of the suspect that it runs here, its start, and its place."""
+
+    def suspect_wait_s(self) -> float:
+        """Return for how long the gate keeps a suspect message waiting."""
+        return max(self.gate.closed_s(_KIND), self.gate.other_kinds_s(_KIND))
+
+    def start_suspect(self, group: str, position: int, attempts: int, age_s: float = 0.0) -> None:
+        """Record that a suspect runs. Check `suspect_wait_s` first."""
+        self.end_suspect(group)
+        place = self.gate.enter(Place(self.gate, _KIND, attempts), is_isolated=True)
+        self.gate.try_keep_apart(place)
+        self.gate.start(place, SUSPECT_S - age_s)
+        self.suspects[group] = position, self.transport.clock.monotonic() - age_s, place
+
+    def end_suspect(self, group: str) -> None:
+        if suspect := self.suspects.pop(group, None):
+            suspect[2].leave()
 
 
 class Consumers(ABC):
@@ -186,28 +203,10 @@ class Consumers(ABC):
         if self._batch_timer is not None:
             self.end_batch()
 
-    # --- suspects ---------------------------------------------------------------------------------
-
     def _forget_ended_suspect(self) -> None:
         suspect = self.process.suspects.get(self._id)
         if suspect is not None and suspect[0] not in self.held:
-            del self.process.suspects[self._id]
-            self.process.apart.leave(self)
-
-    def _is_any_suspect_running(self) -> bool:
-        return self._suspects_left_s() > 0
-
-    def _suspects_left_s(self) -> float:
-        """Return for how long the suspects of this process's groups keep further ones waiting."""
-        now = self._now()
-        return max((at + SUSPECT_S - now for _, at in self.process.suspects.values()), default=0)
-
-    def _start_suspect(self, position: int, attempts: int) -> bool:
-        """Record that a suspect runs, unless a suspect job or agent does."""
-        if not self.process.apart.try_enter(self, "group", attempts):
-            return False
-        self.process.suspects[self._id] = position, self._now()
-        return True
+            self.process.end_suspect(self._id)
 
     # --- shutdown ---------------------------------------------------------------------------------
 

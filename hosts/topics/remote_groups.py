@@ -19,7 +19,6 @@ from typing import Final, NamedTuple, TypedDict
 from quorate.core.calls.retry import Retry
 from quorate.core.calls.retry_policy import is_retried, retry_after_s
 from quorate.core.errors import BreakerOpen, Compacted, Fenced, LeaseExpired, QuorateError
-from quorate.core.group.crash_suspect_lock import TIMER_SLACK_S, CrashIsolation
 from quorate.core.group.signals import Signal
 from quorate.core.machine.commands import Command
 from quorate.hosts.topics import attempts, rows
@@ -28,6 +27,7 @@ from quorate.hosts.topics.consumer_groups import GroupConsumer, GroupContext, Ro
 from quorate.hosts.topics.consumers import Process
 from quorate.hosts.topics.group_index import GroupIndex
 from quorate.hosts.topics.rows import Row
+from quorate.hosts.workers.crash_gate import TIMER_SLACK_S, CrashGate
 
 ROUND_MESSAGES: Final = 12
 """The most messages in a request or answer, except for small prefetched ones. They fit a frame."""
@@ -115,7 +115,7 @@ class DelegatedConsumer(GroupConsumer):
     def __init__(
         self, host: GroupContext, which: ConsumerGroupId, state: State, passed: int
     ) -> None:
-        process = Process(host.background.group, host.process.loop, CrashIsolation())
+        process = Process(host.background.group, host.process.loop, CrashGate())
         super().__init__(host._replace(process=process), *which)
         now = self._now()
         self._state = state
@@ -136,7 +136,7 @@ class DelegatedConsumer(GroupConsumer):
         self.held = {position: now - age for position, age in state.get("held", ())}
         self.finished = dict.fromkeys(state.get("finished", ()))
         for id_, (position, age) in state.get("suspects", {}).items():
-            process.suspects[id_] = position, now - age
+            process.start_suspect(id_, position, 0, age)
 
     def check_soon(self) -> None:
         self._is_settled = False

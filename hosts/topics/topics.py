@@ -78,7 +78,7 @@ class Topics:
             WeakValueDictionary()
         )
         """Also those that only a member refers to: two for one group would undo their claims."""
-        process = Process(context.group, context.loop, context.group.suspects)
+        process = Process(context.group, context.loop, context.crash_gate)
         self._group_context = GroupContext(
             background, self.logs, session, self.events.give_up, process, self._shares
         )

@@ -125,7 +125,6 @@ _CALLERS = "futures, deadlines and cancellation of callers"
 _SOCKETS = "connections"
 _DISK = "files, LMDB and the commit thread"
 SHELLS: dict[str, str] = {
-    "core/group/crash_suspect_lock.py": "its callers wait on the event loop",
     "core/system/clock.py": "the one place that reads the clocks and seeds a generator",
     "core/system/platform.py": "what differs between operating systems",
     "core/system/tasks.py": "futures that outlive a cancelled caller",

@@ -25,7 +25,6 @@ from quorate.core.errors import (
 )
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands
-from quorate.hosts.agents.activation.crash_isolation import Isolation
 from quorate.hosts.agents.model.crashes import (
     CRASHES,
     GIVEN_UP,
@@ -40,6 +39,7 @@ from quorate.hosts.agents.model.failed_agents import pause_key
 from quorate.hosts.agents.model.failed_starts import is_supervised_start
 from quorate.hosts.agents.model.transactions import deletion_of
 from quorate.hosts.agents.state.interrupted_starts import follows_lost_start
+from quorate.hosts.workers.crash_gate import Place
 from quorate.hosts.workers.leader_task import LeaderTask
 
 if TYPE_CHECKING:
@@ -87,7 +87,8 @@ class Crashes:
         self.lease = lease
         self.started: dict[Guard, None] = {}
         """The guards that are between `start` and the end of an attempt."""
-        self.isolation: Isolation[Guard] = Isolation(context.loop, self.started)
+        self.isolated: dict[Guard, None] = {}
+        """The guards whose present attempt the gate has admitted as isolated."""
         self.watched: set[Activation] = set()
         """The activations that may have records."""
         self.collector = _Collector(context)
@@ -140,7 +141,7 @@ class Crashes:
         if follows_lost_start(machine, activation.name, activation.record):
             # Its supervisor counts the crashes, so it only has to stay apart from other suspects.
             guard = Guard(self, activation, key_of(activation.life, "on_start"), "its start")
-            guard.kind = f"child {activation.name}"
+            guard.place.kind = f"child {activation.name}"
             return guard
         if activation.epoch == activation.life:
             return None
@@ -200,21 +201,21 @@ class Crashes:
     def write_soon(self, guard: Guard, writes: list[commands.Command]) -> None:
         """Commit the end of an attempt in the background, then end its isolation."""
         if not writes or self._stopped:
-            self.isolation.leave(guard)
+            guard.place.leave()
             return
         self._writes.spawn(self._write(guard, writes))
 
     def on_ended(self, guard: Guard) -> None:
         """Note the end of an attempt, which may leave an isolated piece alone on the host."""
         self.started.pop(guard, None)
-        self.isolation.admit_next()
+        self.isolated.pop(guard, None)
         last = next(iter(self.started), None)
         if last is not None and self.is_alone(last) and not self._stopped:
             self._writes.spawn(last.mark_alone())
 
     def is_alone(self, guard: Guard) -> bool:
         """Return whether the work is isolated, and no other suspect has started beside it."""
-        return guard in self.isolation.running and self.started.keys() == {guard}
+        return guard in self.isolated and self.started.keys() == {guard}
 
     async def _write(self, guard: Guard, writes: list[commands.Command]) -> None:
         group = self.context.group
@@ -224,8 +225,8 @@ class Crashes:
                     await group.propose(command, COMMAND_BYTES, CALL_S)
                     break
                 await asyncio.sleep(AGAIN_S)
-        if not guard.is_admitted:
-            self.isolation.leave(guard)
+        if not guard.is_admitted and guard not in self.started:  # no further attempt has begun
+            guard.place.leave()
 
     async def close(self) -> None:
         """Withdraw all recorded starts in a graceful shutdown. Call it before the lease ends."""
@@ -236,14 +237,12 @@ class Crashes:
 
     def stop(self) -> None:
         self._stopped = True
-        self.isolation.stop()
         self.collector.stop()
         self._writes.cancel()
 
     async def wait_stopped(self) -> None:
         await self._writes.wait()
         await self.collector.wait_stopped()
-        self.isolation.stop()
 
 
 @dataclass(eq=False, repr=False)
@@ -258,8 +257,8 @@ class Guard:
     def __post_init__(self) -> None:
         self._group = self._crashes.context.group
         self._crashes_max = self._activation.cls.cls.crashes_max
-        self.kind = "agent"
-        """Suspects of different kinds do not run together."""
+        self._gate = self._crashes.context.crash_gate
+        self.place = Place(self._gate, "agent", crashes=1)
         self.is_admitted = False
         self.is_given_up = False
         self._record: CrashRecord | None = None
@@ -296,7 +295,8 @@ class Guard:
             limit = self._crashes_max
             self.is_admitted = True
             # The piece that started last before a crash is its most likely cause.
-            await self._crashes.isolation.enter(self, revision, record.wait_max_s(limit))
+            await self._gate.line_up(self.place, revision, record.wait_max_s(limit))
+            self._crashes.isolated[self] = None
 
     async def start(self) -> None:
         """Record that user code is about to run.
@@ -307,18 +307,19 @@ class Guard:
         """
         record = self._read()[0]
         crashes = self._crashes
-        suspects = self._group.suspects
-        if not suspects.try_enter(self, self.kind, record.crashes):
-            await suspects.enter(self, self.kind, record.crashes)
+        self.place.crashes = record.crashes
+        if not self._gate.try_keep_apart(self.place):
+            await self._gate.keep_apart(self.place)
             if self.is_admitted:
                 # All suspects that have waited for the other kind continue at this same moment.
-                crashes.isolation.leave(self)
+                crashes.isolated.pop(self, None)
                 await self.admit()
             record = self._read()[0]  # it may have been excused meanwhile
         if record.is_given_up(self._crashes_max):
             self._give_up(record)
+        self._gate.enter(self.place)
         crashes.started[self] = None  # from here on, no other piece is marked as alone
-        for other in [one for one in crashes.isolation.running if one is not self]:
+        for other in [one for one in crashes.isolated if one is not self]:
             await other._share_host()
         async with self._writing:
             now_ms = self._group.time.now_ms()
@@ -407,8 +408,8 @@ class Guard:
         self._end(writes)
 
     def _end(self, writes: list[commands.Command]) -> None:
-        self._group.suspects.leave(self)
-        if writes or self.is_admitted or self._record is not None or self in self._crashes.started:
+        has_entered = self.is_admitted or self.is_given_up or self in self._crashes.started
+        if writes or has_entered or self._record is not None:
             self._record = None
             self._version = 0
             self.is_admitted = False

@@ -14,6 +14,7 @@ from quorate.consistency.store.stores import HostStores
 from quorate.core.group.group import Group
 from quorate.core.telemetry.error_logging import PersistentErrors
 from quorate.core.wire.limits import Lane
+from quorate.hosts.workers.crash_gate import CrashGate
 from quorate.hosts.workers.departure import Departure
 
 
@@ -96,6 +97,8 @@ class AgentContext:
     probe: Probe | None = None
     """Measures this machine's load. None in the simulator."""
     settings: AgentSettings = AgentSettings()
+    crash_gate: CrashGate = field(default_factory=CrashGate)
+    """Shared with the host's queues and consumer groups."""
 
     @property
     def error_log(self) -> PersistentErrors:

@@ -195,7 +195,7 @@ class Runtime(Hooks):
         self.partition = self.replication.partition
         context = _agent_context(self)
         self.topics = Topics(context, self._start_topic_handler, self.leases.session)
-        self.queues = Jobs(group, self.relay.is_up)
+        self.queues = Jobs(group, self.relay.is_up, context.crash_gate)
         self.queues.workers.default_grace_s = settings.drain_timeout_s
         self._queue_maintenance = Maintenance(context, self.queues)
         self.agents = AgentEngine(

@@ -7,7 +7,6 @@ import pytest
 import quorate
 from quorate.core.group.agent_commands import Bindings
 from quorate.hosts.agents.activation import crashes
-from quorate.hosts.agents.activation.crash_isolation import Isolation
 from quorate.hosts.agents.activation.crashes import Guard
 from quorate.hosts.agents.model.crashes import CRASHES, CrashRecord, read_record
 from tests.chaos.virtual.poison import RUNS, Farm, Worker, real_wait, work
@@ -314,7 +313,7 @@ def blames_everything(record):
     ("owner", "name", "bug", "scenario"),
     [
         (Guard, "start", nothing, slow_poison_among_long_steps),
-        (Isolation, "enter", nothing, slow_poison_among_long_steps),
+        (Guard, "admit", nothing, slow_poison_among_long_steps),
         (CrashRecord, "after_crash", blames_everything, slow_poison_among_long_steps),
         (CrashRecord, "excused", lambda record, limit: record, one_poison_after_another),
         (Guard, "pause", lambda guard: None, orderly_restarts),

@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 import quorate
-from quorate.core.group import crash_suspect_lock
+from quorate.hosts.workers import crash_gate
 from tests.chaos.virtual.poison import Farm, real_wait, work
 
 pytestmark = pytest.mark.slow
@@ -77,5 +77,5 @@ def test_the_wait_for_another_kind_does_not_use_up_the_isolation_of_a_job():
 
 
 def test_injected_bug_the_kinds_are_not_kept_apart(monkeypatch):
-    monkeypatch.setattr(crash_suspect_lock, "APART_MAX_S", 0.0)
+    monkeypatch.setattr(crash_gate, "APART_MAX_S", 0.0)
     assert given_up(1, ["job", "group", "step"], 20)

@@ -61,7 +61,7 @@ def send(options, method="put"):
     values = ("a", b"\0") if method == "put" else ([("a", b"\0"), ("b", b"\0")],)
 
     async def put():
-        await getattr(RemoteJobs(Mock(link=link)), method)(5, "q", *values, options)
+        await getattr(RemoteJobs(Mock(link=link), Mock()), method)(5, "q", *values, options)
 
     run_scenario(put())
     return link.sent[-1], getattr(jobs, method).call_args.args[-1]

@@ -36,6 +36,7 @@ from quorate.hosts.agents.reminders.timers import Timers
 from quorate.hosts.agents.state.memory import AgentMemory
 from quorate.hosts.api.agent import Agent
 from quorate.hosts.user_code.failures import as_agent_error
+from quorate.hosts.workers.crash_gate import CrashGate
 from quorate.hosts.workers.departure import Departure
 from tests.core.group.fake_group import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
@@ -134,6 +135,7 @@ class MiniEngine:
         self.handled_tells = HandledTells()
         self.take_stored_tell = lambda *_: None
         self.context = SimpleNamespace(
+            crash_gate=CrashGate(),
             group=host.group,
             loop=loop,
             host_id=host.name,
