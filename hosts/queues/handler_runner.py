@@ -39,6 +39,7 @@ from quorate.hosts.user_code.call_user_code import abandoned_threads, call_funct
 from quorate.hosts.user_code.failures import failure_text
 from quorate.hosts.user_code.remote_errors import class_name
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
+from quorate.hosts.workers.crash_gate import Place
 from quorate.hosts.workers.departure import CLEAN_UP_S
 from quorate.hosts.workers.doubt_records import DOUBTS
 
@@ -128,6 +129,7 @@ class _Attempt:
 
     job: Job[Any]
     stage: Stage
+    place: Place
     ended: asyncio.Future[None]
     renew_at: float
     renewing: asyncio.Task[None] | None = None
@@ -207,9 +209,9 @@ class Worker:
                 job = _Job(self._ref, view)
                 try:
                     if len(data := view["data"]) == REFERENCE_BYTES and is_reference(data):
-                        verdict, threads = await self._do_large(job, stage, view)
+                        verdict, threads = await self._do_large(job, stage, view, place)
                     else:
-                        verdict, threads = await self._do(job, stage, view)
+                        verdict, threads = await self._do(job, stage, view, place)
                     if verdict[0] == "finish" and len(verdict[1]) > VALUE_BYTES_MAX:
                         verdict = await self._upload(job, verdict[1])
                     # Full disks can refuse a larger result, which must not hold up the fetcher.
@@ -265,7 +267,7 @@ class Worker:
             await asyncio.wait(threads)
 
     async def _do_large(
-        self, job: Job[Any], stage: Stage, view: View
+        self, job: Job[Any], stage: Stage, view: View, place: Place
     ) -> tuple[Verdict, list[asyncio.Future[None]]]:
         """Like `_do`, for a job whose value must be loaded first."""
         try:
@@ -275,7 +277,7 @@ class Worker:
             return self._decline(job, error), []
         if self._is_stopping:
             return ("release", None), []
-        return await self._do(_Job(self._ref, view), stage, view)
+        return await self._do(_Job(self._ref, view), stage, view, place)
 
     async def _upload(self, job: Job[Any], result: bytes) -> Verdict:
         """Upload a large result, and return the report that refers to it."""
@@ -307,7 +309,7 @@ class Worker:
             renewing.cancel()
 
     async def _do(
-        self, job: Job[Any], stage: Stage, view: View
+        self, job: Job[Any], stage: Stage, view: View, place: Place
     ) -> tuple[Verdict, list[asyncio.Future[None]]]:
         """Make one attempt. Return its report, and a future for each thread that still runs."""
         try:
@@ -315,7 +317,8 @@ class Worker:
         except Exception as error:  # a worker with newer code may be able to read it
             return self._decline(job, error), []
         loop = self._loop
-        attempt = _Attempt(job, stage, loop.create_future(), loop.time() + self._limits.ttl_s / 3)
+        renew_at = loop.time() + self._limits.ttl_s / 3
+        attempt = _Attempt(job, stage, place, loop.create_future(), renew_at)
         with abandoned_threads() as threads:
             work = start_task(loop, self._call(attempt, value))
         self._attempts[attempt] = None
@@ -358,6 +361,7 @@ class Worker:
         work_id = work_of(self._ref.name, view)
         work = RetriedAttempt(work_id, self._ref.transport, view.get(DOUBTS, b""))
         work.is_over = "put_us" not in view
+        work.place = attempt.place
         current_caller.set(work)
         acting_instance.set(None)  # a job is fenced by its token, whoever started its worker
         begin_background(self._ref.transport.rng, timeout_s)

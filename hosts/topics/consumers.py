@@ -83,7 +83,7 @@ class Process:
     def start_suspect(self, group: str, position: int, attempts: int, age_s: float = 0.0) -> None:
         """Record that a suspect runs. Check `suspect_wait_s` first."""
         self.end_suspect(group)
-        place = self.gate.enter(Place(self.gate, _KIND, attempts), is_isolated=True)
+        place = self.gate.enter(Place(self.gate, _KIND, attempts or 1), is_isolated=True)
         self.gate.try_keep_apart(place)
         self.gate.start(place, SUSPECT_S - age_s)
         self.suspects[group] = position, self.transport.clock.monotonic() - age_s, place
@@ -202,6 +202,11 @@ class Consumers(ABC):
         self.prefetch_count = 0
         if self._batch_timer is not None:
             self.end_batch()
+
+    def place_of(self, position: int) -> Place | None:
+        """Return the place of a message at the gate, if it is a suspect."""
+        suspect = self.process.suspects.get(self._id)
+        return suspect[2] if suspect and suspect[0] == position else None
 
     def _forget_ended_suspect(self) -> None:
         suspect = self.process.suspects.get(self._id)

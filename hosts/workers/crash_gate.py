@@ -2,7 +2,7 @@
 
 Agents, queues and consumer groups share one gate in each host or client. Its rules are:
 
-- Suspects of different kinds do not run together.
+- Suspects of different kinds do not run together, unless one holds up an agent that the other asks.
 - An *isolated* suspect does not run beside the other work of its kind that has entered.
 - Every wait has a limit, because the running work may be waiting for the work that is kept out.
 """
@@ -30,12 +30,14 @@ TIMER_SLACK_S: Final = 0.001
 class Place:
     """One piece of work at a gate. `crashes` is how many it was present at."""
 
-    __slots__ = ("_gate", "crashes", "kind", "until", "wait_max_s")
+    __slots__ = ("_gate", "blocks", "crashes", "kind", "until", "wait_max_s")
 
     def __init__(self, gate: CrashGate, kind: str, crashes: int = 0) -> None:
         self._gate = gate
         self.kind = kind
         self.crashes = crashes
+        self.blocks = ""
+        """The agent that answers no ask while this work waits, as a `Recipient.target`."""
         self.until = math.inf
         """When it stops keeping out work of its kind, by the event loop's clock."""
         self.wait_max_s = 0.0
@@ -50,6 +52,9 @@ class Place:
         growth = APART_GROWTH_RATIO ** min(max(self.crashes - 1, 0), 10)
         return min(APART_MAX_S, APART_FIRST_S * growth)
 
+    def note_ask(self, target: str) -> None:
+        self._gate.note_ask(self, target)
+
     def leave(self) -> None:
         self._gate.leave(self)
 
@@ -63,6 +68,8 @@ class CrashGate:
         self._suspect_kind = ""
         self._apart: dict[Place, float] = {}
         """When each suspect of that kind stops keeping other kinds waiting."""
+        self._asked: dict[Place, set[str]] = {}
+        """The agents that each of them has asked."""
         self._line: list[tuple[int, int, asyncio.Event]] = []
         self._numbers = count()
         self._admitted_at = -math.inf
@@ -99,6 +106,7 @@ class CrashGate:
     def leave(self, place: Place) -> None:
         """Remove work, whether or not it has entered."""
         self._apart.pop(place, None)
+        self._asked.pop(place, None)
         self._withdraw(place)
 
     def _withdraw(self, place: Place) -> None:
@@ -115,14 +123,25 @@ class CrashGate:
         if place.kind != self._suspect_kind:
             self._suspect_kind = place.kind
             self._apart = {}
+            self._asked = {}
         self._apart[place] = _now() + place.apart_s
         return True
 
     async def keep_apart(self, place: Place) -> None:
         """Wait until `try_keep_apart` succeeds, or its limit and that of the others are over."""
-        wait_max_s = max(place.apart_s, self.other_kinds_s(place.kind))
-        await self.wait(lambda: self.other_kinds_s(place.kind), wait_max_s)
+
+        def left_s() -> float:
+            is_needed = any(place.blocks in asked for asked in self._asked.values())
+            return 0.0 if is_needed else self.other_kinds_s(place.kind)
+
+        await self.wait(left_s, max(place.apart_s, self.other_kinds_s(place.kind)))
         self.try_keep_apart(place)
+
+    def note_ask(self, place: Place, target: str) -> None:
+        """Let in the work that holds up an agent, or an ask would time out and cost an attempt."""
+        if place in self._apart and target not in self._asked.setdefault(place, set()):
+            self._asked[place].add(target)
+            self._notify(place)
 
     async def line_up(self, place: Place, rank: int, wait_max_s: float) -> None:
         """Enter as an isolated suspect once its kind has left, in the order of the highest `rank`.

@@ -37,6 +37,7 @@ from quorate.hosts.agents.model.crashes import (
 )
 from quorate.hosts.agents.model.failed_agents import pause_key
 from quorate.hosts.agents.model.failed_starts import is_supervised_start
+from quorate.hosts.agents.model.repeated_attempts import target_of
 from quorate.hosts.agents.model.transactions import deletion_of
 from quorate.hosts.agents.state.interrupted_starts import follows_lost_start
 from quorate.hosts.workers.crash_gate import Place
@@ -190,7 +191,7 @@ class Crashes:
         try:
             await guard.admit()
             turn.until = left_s and now() + left_s
-            await guard.start()
+            await guard.start(blocks_agent=True)
             yield
             guard.finish()
         finally:
@@ -298,8 +299,11 @@ class Guard:
             await self._gate.line_up(self.place, revision, record.wait_max_s(limit))
             self._crashes.isolated[self] = None
 
-    async def start(self) -> None:
+    async def start(self, *, blocks_agent: bool = False) -> None:
         """Record that user code is about to run.
+
+        Args:
+            blocks_agent: Whether the agent answers no ask until this returns.
 
         Raises:
             TooManyCrashes: The work has failed for good. Call `finish` when that is committed.
@@ -308,6 +312,7 @@ class Guard:
         record = self._read()[0]
         crashes = self._crashes
         self.place.crashes = record.crashes
+        self.place.blocks = target_of(self._activation.name) if blocks_agent else ""
         if not self._gate.try_keep_apart(self.place):
             await self._gate.keep_apart(self.place)
             if self.is_admitted:

@@ -90,7 +90,7 @@ async def _come_up(activation: Activation, guard: Guard | None) -> None:
     activation.start_counts = True
     if guard is not None:
         await guard.admit()
-        await guard.start()
+        await guard.start(blocks_agent=True)
     await activation.wait_holds()
     activation.agent.__init__()
     overrides = activation.cls.overrides

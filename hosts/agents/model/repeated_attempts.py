@@ -68,16 +68,21 @@ def is_plain(options: Mapping[str, Any] | None) -> bool:
     return not (options and (options.get("delivery") or options.get("request_id")))
 
 
+def target_of(agent: str) -> str:
+    """Return the `Recipient.target` of an agent."""
+    return f"agent {agent!r}"
+
+
 def ask_of(agent: str, method: str, options: Mapping[str, Any] | None) -> Recipient:
     """Return the recipient of an ask with these options."""
     label = f"ask {method} {agent}"
-    return Recipient(label, f"agent {agent!r}", method, is_plain(options), "ask")
+    return Recipient(label, target_of(agent), method, is_plain(options), "ask")
 
 
 def tell_to(agent: str, method: str, options: Mapping[str, Any] | None) -> Recipient:
     """Return the recipient of a tell with these options."""
     label = f"tell {method} to {agent}"
-    return Recipient(label, f"agent {agent!r}", method, is_plain(options), "tell")
+    return Recipient(label, target_of(agent), method, is_plain(options), "tell")
 
 
 def stem_of(id_: str) -> str:

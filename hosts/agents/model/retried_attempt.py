@@ -20,6 +20,7 @@ from quorate.core.machine import commands
 from quorate.core.system.fence import unfenced
 from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, Recipient, stem_of
 from quorate.hosts.user_code.failures import note_stored_results
+from quorate.hosts.workers.crash_gate import Place
 from quorate.hosts.workers.doubt_records import Doubts, WorkId
 
 if TYPE_CHECKING:
@@ -69,6 +70,8 @@ class RetriedAttempt(IdempotentAttempt):
         doubts: The encoded record that earlier attempts have left, or b"".
     """
 
+    place: Place | None = None
+    """The place of a job or a suspect message at the gate of its process."""
     _stop: DoubtfulRepeat | None = None
     _has_saved = False
 
@@ -104,6 +107,13 @@ class RetriedAttempt(IdempotentAttempt):
             if self._doubts.has_any:
                 self._start_storing(self._save)
 
+    def _note_ask(self, recipient: Recipient) -> None:
+        if self.place is not None and self.place.crashes and recipient.kind == "ask":
+            if (own_loop := self._transport.own_loop).is_current:
+                self.place.note_ask(recipient.target)
+            else:  # through a sync client, which has a loop of its own
+                own_loop.call_soon(partial(self.place.note_ask, recipient.target))
+
     def _claim(self, recipient: Recipient, content: str) -> str:
         if not recipient.is_plain:
             self.on_named_message(recipient)
@@ -111,6 +121,7 @@ class RetriedAttempt(IdempotentAttempt):
             raise self._stop
         elif self._earlier.choice == "at_least_once":
             content = f"{content} {self.identify().hex()}"
+        self._note_ask(recipient)
         id_ = super()._claim(recipient, content)
         if self._is_checked(recipient):
             if why := self._earlier.calls.get(stem := stem_of(id_)):
@@ -126,6 +137,7 @@ class RetriedAttempt(IdempotentAttempt):
         return recipient.is_plain and not self._earlier.choice
 
     def on_named_message(self, recipient: Recipient) -> None:
+        self._note_ask(recipient)
         self._note_kind(recipient)
         if sent := self._sent.get(recipient.target):
             sent.named[recipient.method] = self._number(recipient, ""), recipient

@@ -332,7 +332,7 @@ class Deliveries(TaskOwner):
             return
         if delivery.guard is not None and not delivery.why_dead:
             try:
-                await delivery.guard.start()
+                await delivery.guard.start(blocks_agent=True)
             except TooManyCrashes as error:
                 self.give_up(delivery, error)
         attempt.turn = current_turn.get()

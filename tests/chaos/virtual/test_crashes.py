@@ -270,7 +270,9 @@ def test_orderly_stops_do_not_count():
 
 def test_moves_do_not_count_and_ordinary_work_writes_no_record(monkeypatch):
     starts, start = [], Guard.start
-    monkeypatch.setattr(Guard, "start", lambda guard: starts.append(guard) or start(guard))
+    monkeypatch.setattr(
+        Guard, "start", lambda guard, **how: starts.append(guard) or start(guard, **how)
+    )
 
     def move():
         here = farm.machine_of("step:long").id
@@ -301,7 +303,7 @@ def test_the_records_of_an_agent_that_died_are_deleted(monkeypatch):
         assert farm.until(lambda: not farm.records(), 10)
 
 
-async def nothing(*args):
+async def nothing(*args, **kwargs):
     pass
 
 

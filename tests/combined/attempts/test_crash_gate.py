@@ -34,8 +34,7 @@ async def test_the_line_admits_by_rank_and_goes_on_after_a_cancellation():
         place = Place(gate, "agent", 2)
         await gate.line_up(place, rank, 2.0)
         starts[rank] = loop.time() - began
-        await asyncio.sleep(takes_s)
-        place.leave()
+        loop.call_later(takes_s, place.leave)
 
     tasks = [asyncio.ensure_future(run(*piece)) for piece in ((1, 1), (4, 1), (3, 1), (2, 60))]
     loop.call_later(0.1, tasks[1].cancel)
