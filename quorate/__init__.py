@@ -165,8 +165,8 @@ lazy from quorate.hosts.queues.queue import Queue
 lazy from quorate.hosts.runs.run import Run
 lazy from quorate.hosts.runs.runs import Runs
 lazy from quorate.hosts.runs.schedules import Schedule
-lazy from quorate.hosts.runs.step_progress import save_progress, saved_progress
-lazy from quorate.hosts.runs.steps import continue_as_new, emit, patched, receive, sleep, step
+lazy from quorate.hosts.runs.step_progress import emit, save_progress, saved_progress
+lazy from quorate.hosts.runs.steps import continue_as_new, patched, receive, sleep, step
 lazy from quorate.hosts.runs.watch import Progress
 lazy from quorate.hosts.settings.config import Settings, TlsFiles
 lazy from quorate.hosts.settings.keywords import HostSettings

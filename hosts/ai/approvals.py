@@ -28,7 +28,8 @@ from quorate.hosts.ai.schemas import misfit
 from quorate.hosts.ai.tools import AGAIN
 from quorate.hosts.ai.values import Approval
 from quorate.hosts.runs.rows import MAIL, OVER, step_key
-from quorate.hosts.runs.steps import current_run, emit, own_step, patched, receive
+from quorate.hosts.runs.step_progress import emit
+from quorate.hosts.runs.steps import current_run, own_step, patched, receive
 from quorate.hosts.user_code.value_validation import encoded
 
 if TYPE_CHECKING:

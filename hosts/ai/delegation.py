@@ -44,7 +44,7 @@ from quorate.hosts.runs.output import EventChannel, StepOutput
 from quorate.hosts.runs.replay.tasks import digest
 from quorate.hosts.runs.rows import OVER, PIECES, RUNS, STEPS, RunRow, read_run, step_key
 from quorate.hosts.runs.run import Run, erase
-from quorate.hosts.runs.steps import emit
+from quorate.hosts.runs.step_progress import emit
 from quorate.hosts.runs.watch import answer_of, find_run
 
 FAILURES: Final = (errors.AgentError, errors.AgentNotFound, errors.Cancelled, errors.LimitExceeded)

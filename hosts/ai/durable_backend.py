@@ -53,8 +53,10 @@ from quorate.hosts.ai.public_errors import FAILED_TOOL, IS_REPEATABLE, IS_TRANSI
 from quorate.hosts.ai.stream_errors import is_too_large, models_in, whole
 from quorate.hosts.ai.stream_timeout import StreamTimeout, current_timeout
 from quorate.hosts.ai.toolsets import Gate, Layers, Toolset, is_from_library, is_repeatable
+from quorate.hosts.runs.call_scopes import current_step
 from quorate.hosts.runs.step_gate import step_owner
-from quorate.hosts.runs.steps import current_run, current_step, emit, last_step, sleep, step
+from quorate.hosts.runs.step_progress import emit
+from quorate.hosts.runs.steps import current_run, last_step, sleep, step
 
 TRIES: Final = Retry(12, delay=0.5, delay_max=20)
 """Its waits add up to between 66 and 132 seconds."""

@@ -9,8 +9,9 @@ content.
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from contextvars import ContextVar
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Final, Protocol, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from quorate.core.calls.background_calls import until_answered
 from quorate.core.errors import QuorateError, UsageError
@@ -19,7 +20,7 @@ from quorate.core.values.codec import without_details
 from quorate.core.values.typed.details import plain_value
 from quorate.hosts.agents.model.argument_digests import Content, differ, digests_in
 from quorate.hosts.agents.model.durable import fitting_id, is_proxy_method
-from quorate.hosts.agents.model.turn import current_turn
+from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.runs.call_matcher import CallMatcher
 from quorate.hosts.runs.child_links import Link, link_of, recipient_of
 from quorate.hosts.runs.children import Child, Children, Tell, WaitingStep
@@ -29,7 +30,7 @@ from quorate.hosts.runs.replay.interface import Outcome
 from quorate.hosts.runs.replay.tasks import BlockedOn, digest
 from quorate.hosts.runs.rows import LINK, RunRow, StepRow
 from quorate.hosts.runs.step_gate import step_owner
-from quorate.hosts.runs.steps import StepCall, current_run, current_step
+from quorate.hosts.runs.steps import StepCall, current_run
 
 if TYPE_CHECKING:
     from quorate.core.group.idempotency import WriteKeywords
@@ -72,6 +73,19 @@ class Body(Protocol):
     def check_call(self, name: str, function: Any, /, *args: Any, **kwargs: Any) -> None: ...
 
 
+class StepContext(NamedTuple):
+    """One attempt of a step."""
+
+    children: Children
+    job: RunningStep
+    output: StepOutput
+    turn: Turn | None
+    """Its turn, if the step is a method of the agent."""
+
+
+current_step: ContextVar[StepContext | None] = ContextVar("quorate_step", default=None)
+"""Set while an attempt of a step runs."""
+
 _HINT: Final = "Use quorate.patched() to add, remove or reorder calls"
 
 
@@ -105,6 +119,11 @@ def current_scope() -> StepScope | BodyScope | None:
         return None  # a task that has outlived the attempt, or that belongs to another turn
     job.scope = job.scope or StepScope(step.children, job)
     return job.scope
+
+
+def is_in_run() -> bool:
+    """Return whether the calling code belongs to a body or a step."""
+    return current_run.get() is not None or current_step.get() is not None
 
 
 def note_delay(error: Exception) -> None:

@@ -18,7 +18,7 @@ from quorate.hosts.agents.model.repeated_attempts import (
 )
 from quorate.hosts.agents.model.retried_attempt import RetriedAttempt
 from quorate.hosts.agents.model.turn import current_turn
-from quorate.hosts.runs.call_scopes import content_of, current_scope, note_delay
+from quorate.hosts.runs.call_scopes import content_of, current_scope, current_step, note_delay
 from quorate.hosts.runs.child_call import ChildCall
 from quorate.hosts.runs.child_links import TELL
 from quorate.hosts.runs.children import Tell
@@ -29,7 +29,6 @@ from quorate.hosts.runs.recording_rules import (
     recording_scope,
     with_stable_id,
 )
-from quorate.hosts.runs.steps import current_step
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.model.classes import Method

@@ -1,4 +1,4 @@
-"""The progress that a long step saves for its next attempt.
+"""What a long step reports while it runs: its output, and the progress for its next attempt.
 
 Saving returns at once, so that a plain function can do it from its thread. The newest value is
 committed in the background, after the items that the step had emitted by then. The commit of the
@@ -13,13 +13,31 @@ from quorate.core.errors import UsageError
 from quorate.core.values import codec, typed
 from quorate.core.values.typed.defaults import own_copy
 from quorate.hosts.agents.model.repeated_attempts import idempotent_attempt
+from quorate.hosts.runs.call_scopes import current_step
 from quorate.hosts.runs.output import GATHER_S, StepOutput
 from quorate.hosts.runs.rows import PROGRESS, STEPS, StepRow, step_key
-from quorate.hosts.runs.steps import current_step
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 
 if TYPE_CHECKING:
     from quorate.hosts.runs.children import Children
+
+
+async def emit(piece: object) -> None:
+    """Add an item to the run's stream, from inside a step.
+
+    Readers on any host get it, now or later, from `run.pieces()` or from `async for` on the call.
+
+    Args:
+        piece: The item.
+
+    Raises:
+        UsageError: The call is outside a step, or the item cannot be encoded.
+        LimitExceeded: The item or the stream is too large.
+    """
+    running = current_step.get()
+    if running is None:
+        raise UsageError("quorate.emit() can be called only inside a quorate.step()")
+    await running.output.emit(piece)
 
 
 def save_progress(value: object) -> None:

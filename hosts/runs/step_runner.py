@@ -32,7 +32,7 @@ from quorate.hosts.agents.model.log_context import working
 from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt
 from quorate.hosts.agents.model.turn import RETURNED, current_turn
 from quorate.hosts.agents.state.reads import current_reads, out_of_reach
-from quorate.hosts.runs.call_scopes import StepScope
+from quorate.hosts.runs.call_scopes import StepContext, StepScope, current_step
 from quorate.hosts.runs.children import Children
 from quorate.hosts.runs.description import Position
 from quorate.hosts.runs.doubtful_steps import DoubtfulSteps
@@ -50,7 +50,7 @@ from quorate.hosts.runs.rows import (
 from quorate.hosts.runs.run_attempt import StepAttempt
 from quorate.hosts.runs.seen_values import StepReads
 from quorate.hosts.runs.step_gate import StepGate, step_owner
-from quorate.hosts.runs.steps import StepCall, StepContext, current_run, current_step
+from quorate.hosts.runs.steps import StepCall, current_run
 from quorate.hosts.runs.timeline import STEP_TRACEBACK_CHARS_MAX
 from quorate.hosts.runs.waiting_undo import mark_of
 from quorate.hosts.user_code.call_user_code import (

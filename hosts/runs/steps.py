@@ -10,7 +10,6 @@ from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from types import CodeType, EllipsisType
 from typing import (
-    TYPE_CHECKING,
     Any,
     NamedTuple,
     NoReturn,
@@ -25,12 +24,6 @@ from quorate.core.values.typed import check_type
 from quorate.core.values.value_checks import zero_if_passed
 lazy from quorate.hosts.agents.model.hooks import OnCancel
 lazy from quorate.hosts.runs.output import EventChannel
-
-if TYPE_CHECKING:
-    from quorate.hosts.agents.model.turn import Turn
-    from quorate.hosts.runs.call_scopes import RunningStep
-    from quorate.hosts.runs.children import Children
-    from quorate.hosts.runs.output import StepOutput
 
 
 class StepCall(NamedTuple):
@@ -85,27 +78,10 @@ class Steps(Protocol):
     def continue_as_new(self, args: tuple[Any, ...], kwargs: dict[str, Any], /) -> NoReturn: ...
 
 
-class StepContext(NamedTuple):
-    """One attempt of a step."""
-
-    children: Children
-    job: RunningStep
-    output: StepOutput
-    turn: Turn | None
-    """Its turn, if the step is a method of the agent."""
-
-
 current_run: ContextVar[Steps | None] = ContextVar("quorate_run", default=None)
 """Set while a body runs, outside of its steps."""
-current_step: ContextVar[StepContext | None] = ContextVar("quorate_step", default=None)
-"""Set while an attempt of a step runs."""
 last_step: ContextVar[str] = ContextVar("quorate_last_step", default="")
 """The last step whose result this task, or its parent task, received."""
-
-
-def is_in_run() -> bool:
-    """Return whether the calling code belongs to a body or a step."""
-    return current_run.get() is not None or current_step.get() is not None
 
 
 def _run_of(what: str) -> Steps:
@@ -305,21 +281,3 @@ def continue_as_new(*args: Any, **kwargs: Any) -> NoReturn:
         TypeError: The method does not take these arguments.
     """
     _run_of("quorate.continue_as_new()").continue_as_new(args, kwargs)
-
-
-async def emit(piece: object) -> None:
-    """Add an item to the run's stream, from inside a step.
-
-    Readers on any host get it, now or later, from `run.pieces()` or from `async for` on the call.
-
-    Args:
-        piece: The item.
-
-    Raises:
-        UsageError: The call is outside a step, or the item cannot be encoded.
-        LimitExceeded: The item or the stream is too large.
-    """
-    running = current_step.get()
-    if running is None:
-        raise UsageError("quorate.emit() can be called only inside a quorate.step()")
-    await running.output.emit(piece)

@@ -24,7 +24,7 @@ from quorate.hosts.agents.model.argument_digests import Digests, differ, digests
 from quorate.hosts.agents.model.durable import answer_methods, is_proxy_method
 from quorate.hosts.agents.model.envelope import UNDO_WAITS, decode_call, encode_call, error_of
 from quorate.hosts.runs.body_calls import BodyCalls
-from quorate.hosts.runs.call_scopes import BodyScope
+from quorate.hosts.runs.call_scopes import BodyScope, current_step
 from quorate.hosts.runs.old_runs import skips_needless_timers
 from quorate.hosts.runs.replay.asyncio_internals import check_asyncio
 from quorate.hosts.runs.replay.history import History, labels
@@ -50,7 +50,7 @@ from quorate.hosts.runs.rows import (
     kind_of,
     label,
 )
-from quorate.hosts.runs.steps import StepCall, current_run, current_step, last_step
+from quorate.hosts.runs.steps import StepCall, current_run, last_step
 from quorate.hosts.runs.waiting_undo import MISTAKES, mark_of, origins, suggests_bug
 from quorate.hosts.user_code.failures import text_of
 from quorate.hosts.user_code.value_validation import encoded
