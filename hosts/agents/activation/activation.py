@@ -53,6 +53,7 @@ from quorate.hosts.agents.model.message import DEGRADED, Message, Work
 from quorate.hosts.agents.model.repeated_attempts import idempotent_attempt
 from quorate.hosts.agents.model.start_spec import Spec
 from quorate.hosts.agents.model.turn import COMMITTED, COMMITTING, Turn, current_turn
+from quorate.hosts.agents.state.stop_record import record_stop, recorded_stop
 from quorate.hosts.user_code.failures import text_of
 
 if TYPE_CHECKING:
@@ -185,6 +186,8 @@ class Activation:
     """Set once the agent has asked to stop after its current turn."""
     _lasting_stop_reason: str | None = None
     """The same, if code outside a turn has asked, so that no rollback takes it back."""
+    has_unreported_stop: bool = False
+    """Whether a turn that asked to stop may have committed without its caller knowing."""
 
     name: str = field(init=False)
     life: int = field(init=False)
@@ -460,6 +463,10 @@ class Activation:
             buffer.done = True  # the turn's tasks can add nothing while it waits
             await self.host.wait_for_arrival(self.name, turn.recipients)
             until = await self.wait_for_ownership(turn)
+        if turn.stop_reason is not None and (
+            self.state.is_strong or buffer.has_strong or turn.marks
+        ):
+            record_stop(buffer, self.record, turn.stop_reason, keep_state=self.cls.cls.keep_state)
         began = self.host.now()
         await buffer.commit(until if until < latest else latest, turn.marks)
         turn.advance(COMMITTED)
@@ -471,7 +478,13 @@ class Activation:
         if turn.buffer is not None:
             turn.buffer.rollback()
         is_refused = isinstance(error, QuorateError) and error.outcome == "not_applied"
-        turn.take_back(may_have_committed=turn.phase in (COMMITTING, COMMITTED) and not is_refused)
+        if is_refused or turn.phase not in (COMMITTING, COMMITTED):
+            turn.take_back()
+        elif turn.stop_reason is not None:
+            self.has_unreported_stop = True
+            if not self.state.begin(turn).has_effect:  # `recorded_stop` decides
+                self.stop_reason = self._lasting_stop_reason
+        turn.undo = None
 
     def undoing_turn(self) -> Turn | None:
         """Return the turn of this agent whose failure takes back what the running code does."""
@@ -494,9 +507,17 @@ class Activation:
 
         self.stop_reason = reason
         if turn := self.undoing_turn():
-            turn.on_rollback(undo, even_in_doubt=True)  # a stop deletes the state for good
+            turn.on_rollback(undo)
+            if not self.anonymous:
+                turn.stop_reason = reason
+                self.state.begin(turn).commits_alone = True
         else:
             self._lasting_stop_reason = reason
+
+    def recorded_stop(self) -> str | None:
+        """Return the reason of the stop that a commit of this incarnation has recorded, if any."""
+        machine = self.host.context.group.machine
+        return recorded_stop(machine, self.record, keep_state=self.cls.cls.keep_state)
 
     def end_message(self, message: Message, ok: bool, value: object) -> None:
         """Report the outcome of a message. A tell that has failed becomes a dead letter."""

@@ -50,6 +50,7 @@ from quorate.hosts.agents.model.log_context import belong_to
 from quorate.hosts.agents.model.message import Message, Work
 from quorate.hosts.agents.model.names import home_of
 from quorate.hosts.agents.model.start_spec import spec_of
+from quorate.hosts.agents.state.stop_record import recorded_stop
 from quorate.hosts.user_code.call_user_code import call_in_task
 from quorate.hosts.user_code.failures import as_agent_error
 
@@ -300,7 +301,11 @@ class Activations:
         if record.status == "starting" or (record.name, record.life) in self._checkpoints:
             return True
         cls = self.classes.get(record.kind)
-        return record.status == "placed" and cls is not None and cls.cls.eager
+        if record.status != "placed" or cls is None:
+            return False
+        machine = self.context.group.machine
+        keep_state = cls.cls.keep_state
+        return cls.cls.eager or recorded_stop(machine, record, keep_state=keep_state) is not None
 
     def _activate_if_wanted(self, record: AgentRecord) -> None:
         try:

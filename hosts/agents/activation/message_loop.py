@@ -9,7 +9,7 @@ from collections.abc import Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.errors import AgentNotFound, UsageError
+from quorate.core.errors import AgentNotFound, QuorateError, UsageError
 from quorate.core.system.tasks import resolve, retrieve_error, start_task
 from quorate.hosts.agents.activation.activation import OVER, Activation
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, counts
@@ -20,7 +20,7 @@ from quorate.hosts.agents.model.envelope import decode_call
 from quorate.hosts.agents.model.hooks import AgentHooks
 from quorate.hosts.agents.model.lifecycle import NO_MOVE, LifecycleEvent
 from quorate.hosts.agents.model.log_context import belong_to
-from quorate.hosts.agents.model.message import PATIENT, Message, Work
+from quorate.hosts.agents.model.message import PATIENT, RETRY_ID, Message, Work
 from quorate.hosts.agents.model.turn import RUNNING, Turn
 
 if TYPE_CHECKING:
@@ -28,6 +28,9 @@ if TYPE_CHECKING:
 
 LOOP_ENDS_S: Final = 0.5
 """The delay before a cancelled hook counts as failed, in case the event loop is shutting down."""
+RETRY_WAIT_S: Final = 5.0
+"""How long an idle agent delays a stop for the retry of the call that has asked for it."""
+SETTLE_PAUSE_S: Final = 0.1
 
 
 def start(activation: Activation, guard: Guard | None = None) -> None:
@@ -87,6 +90,7 @@ async def _come_up(activation: Activation, guard: Guard | None) -> None:
             consistency=cls.consistency or ("eventual" if is_split else None),
             bytes_max=cls.state_bytes_max,
         )
+        activation.has_unreported_stop = activation.recorded_stop() is not None
     activation.start_counts = True
     if guard is not None:
         await guard.admit()
@@ -147,6 +151,12 @@ async def _handle_messages(activation: Activation) -> None:
     shared_batch_s = 0.0
     # Each wait is followed by `continue`, because anything may have changed meanwhile.
     while activation.status not in OVER:  # a turn may have swallowed the cancellation
+        if activation.has_unreported_stop:
+            await _resolve_stop(activation)
+            if activation.stop_reason is not None and activation.status not in OVER:
+                host.on_stops_itself(activation, activation.stop_reason)
+                return
+            continue
         if not mailbox.queue or activation.move is not NO_MOVE or not activation.holds:
             mailbox.on_idle()
             message = None  # or an idle agent would keep its last message and the arguments alive
@@ -198,11 +208,48 @@ async def _handle_messages(activation: Activation) -> None:
 
         if activation.stop_reason is not None and activation.sharing.pending is not None:
             await activation.sharing.pending.flush()  # its failure takes the request back
-        if activation.stop_reason is not None:
+        if activation.stop_reason is not None and not activation.has_unreported_stop:
             host.on_stops_itself(activation, activation.stop_reason)
             return
         if activation.throttle_s:
             await asyncio.sleep(activation.throttle_s)
+
+
+async def _resolve_stop(activation: Activation) -> None:
+    """Set `stop_reason` if the turn that asked for the stop has committed.
+
+    The stop discards that turn's stored result, so the caller's retry is answered first.
+    """
+    host = activation.host
+    while activation.state.in_doubt and not activation.degraded:
+        try:
+            await activation.state.settled()
+        except QuorateError:  # until the group answers, or the activation is dropped
+            await asyncio.sleep(SETTLE_PAUSE_S)
+    if activation.stop_reason is None:
+        activation.stop_reason = activation.recorded_stop()
+    if activation.stop_reason is not None:
+        until = host.now() + RETRY_WAIT_S
+        while activation.move is not NO_MOVE or (not activation.queue and host.now() < until):
+            activation.wake_up = host.context.loop.create_future()
+            await asyncio.wait([activation.wake_up], timeout=SETTLE_PAUSE_S)
+        activation.wake_up = None
+        await _answer_retries(activation)
+    activation.has_unreported_stop = False
+
+
+async def _answer_retries(activation: Activation) -> None:
+    """Answer the waiting calls whose results are stored. No method runs."""
+    for message in list(activation.queue):
+        method = activation.cls.methods.get(message.method)
+        options = message.options or {}
+        ids = [options[name] for name in ("request_id", RETRY_ID) if name in options]
+        is_stored = any(activation.state.once().has(str(id_)) for id_ in ids)
+        may_act = activation.holds and activation.move is NO_MOVE
+        is_waiting = is_stored and not message.ended and message in activation.queue
+        if method and not method.shared and may_act and is_waiting:
+            activation.mailbox.remove(message)
+            await run_exclusive(activation, message, method, activation.host.now())
 
 
 def _refuse_unknown_method(activation: Activation, message: Message) -> None:
@@ -231,7 +278,7 @@ def _restart(activation: Activation, ended: asyncio.Task[None]) -> None:
         return
     if activation.on_progress is not None:
         activation.on_progress(None)
-    if activation.stop_reason is not None:
+    if activation.stop_reason is not None and not activation.has_unreported_stop:
         activation.host.on_stops_itself(activation, activation.stop_reason)
     else:
         _start_task(activation, _handle_messages(activation))

@@ -279,7 +279,8 @@ class SharedCommit:
             for turn, (ok, _) in reversed(self.outcomes.items()):
                 has_writes = ok and cast(TurnBuffer, turn.buffer).has_writes
                 turn.stopped = copy(error if has_writes else self.error)
-                turn.take_back(may_have_committed=has_writes and error.outcome != "not_applied")
+                if not has_writes or error.outcome == "not_applied":
+                    turn.take_back()
         activation.outbox.drain()  # first, or a caller with a reply could overtake those messages
         for turn, (ok, value) in self.outcomes.items():
             turn.advance(ENDED)

@@ -92,8 +92,10 @@ class Turn:
     """The jobs that it has added to its commit, by queue and ID."""
     on_closed: list[Callable[[], object]] = field(default_factory=list)
     """Called when the turn is over, however it ended."""
-    undo: list[tuple[Callable[[], object], bool]] | None = None
+    undo: list[Callable[[], object]] | None = None
     """Takes back what it has changed outside its buffer: its timers, and its request to stop."""
+    stop_reason: str | None = None
+    """Set if it has asked its agent to stop."""
     phase: Phase = PREPARING
     closed_in: Phase | None = None
     """The phase in which it was closed, which tells what a failure has interrupted."""
@@ -142,17 +144,15 @@ class Turn:
         assert phase in NEXT_PHASES[self.phase], (self.phase, phase)
         self.phase = phase
 
-    def on_rollback(self, undo: Callable[[], object], *, even_in_doubt: bool = False) -> None:
-        """Have `undo` called if the turn fails. `even_in_doubt`: also if it may have committed."""
+    def on_rollback(self, undo: Callable[[], object]) -> None:
+        """Have `undo` called if the turn fails, and cannot have committed."""
         self.undo = self.undo or []
-        self.undo.append((undo, even_in_doubt))
+        self.undo.append(undo)
 
-    def take_back(self, *, may_have_committed: bool) -> None:
+    def take_back(self) -> None:
         """Call the functions of `on_rollback`, newest first."""
         while self.undo:
-            undo, even_in_doubt = self.undo.pop()
-            if even_in_doubt or not may_have_committed:
-                undo()
+            self.undo.pop()()
 
     def close(self, phase: Phase = ENDED) -> None:
         """Close the turn and run its `on_closed` callbacks. `phase` is `ENDED` or `HELD`."""

@@ -197,6 +197,11 @@ class StoredResults:
             )
         return None
 
+    def has(self, id_: str) -> bool:
+        """Return whether a result is stored. No commit may be in doubt."""
+        record = self._progress.plane.group.machine.kv_get(self._key(id_), NAMESPACE)
+        return record is not None and _row(record.value) is not None
+
     async def keep(self, id_: str, value: object, turn: Turn, fingerprint: bytes = b"") -> None:
         """Add the result and the call's fingerprint to the turn's commit. Raises `UsageError`."""
         method = turn.message.method

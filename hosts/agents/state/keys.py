@@ -19,6 +19,8 @@ TURN: Final = "~turn."
 """The prefix of the turn markers, one for each epoch that wrote locally: see `markers.py`."""
 REDO: Final = "~redo"
 """The strong record of local updates that must not be lost: see `markers.py`."""
+STOP: Final = "~stop"
+"""The strong record of a turn's `self.stop()`: see `stop_record.py`."""
 HIDDEN: Final = "~"
 COUNT_AGAIN_S: Final = 1.0
 SIZES_KEPT: Final = 4096

@@ -263,7 +263,7 @@ def test_injected_bug_a_failed_turn_is_not_taken_back(failure, monkeypatch):
     ("cls", "failure"),
     [(Sender, "no answer"), (Sender, "interrupted"), (SharingSender, "no answer")],
 )
-async def test_a_turn_that_may_have_committed_keeps_its_timers_and_its_agent(cls, failure):
+async def test_a_turn_that_may_have_committed_keeps_its_timers(cls, failure):
     async def start_ticker(agent, _):
         agent.ticker = agent.timer(tick, every=1000)
 
@@ -271,8 +271,6 @@ async def test_a_turn_that_may_have_committed_keeps_its_timers_and_its_agent(cls
         agent.ticker.cancel()
         agent.timer(lambda: seen.append(agent.ticker.over), after=10)
         await agent.visit()
-        if cls is Sender:  # otherwise it would wait for the earlier turn, and share no commit
-            await agent.stop()
 
     commit = TurnBuffer.commit
 
