@@ -16,8 +16,8 @@ from quorate.core.errors import RunStarted, UsageError
 from quorate.core.group.fingerprints import CALLER, UNKNOWN_CALLER
 from quorate.core.values.typed import Reader
 from quorate.hosts.agents.model.message import IMPLICIT
-from quorate.hosts.agents.model.names import check_durable
 from quorate.hosts.agents.model.turn import Turn, current_turn
+lazy from quorate.hosts.agents.model.names import check_durable
 
 DURABLE: Final = "__quorate_durable__"
 """The attribute of a durable method that holds its `RunPolicy`."""

@@ -12,7 +12,7 @@ from tests.hosts.client.cluster_support import hosts, ports, scenario
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
-MODULES_MAX = {"async": 167, "sync": 176}
+MODULES_MAX = {"async": 166, "sync": 175}
 """Without packages, which have no code. All the features of a client take about 450."""
 PROGRAM = """
 import asyncio, sys, quorate
