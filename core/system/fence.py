@@ -259,7 +259,13 @@ class Fence:
     def error(self) -> LockLost:
         """Return the error of a write that this fence has stopped."""
         if self.lost is not None:
-            hint = "; acquire() fences its task until release()" if self.lost.holder else ""
+            hint = ""
+            if self.lost.holder:
+                hint = (
+                    "; acquire() fences its task until release(), and the tasks that it starts "
+                    "meanwhile. If this task does not need that lock, acquire each lock in the "
+                    "task that it protects"
+                )
             return LockLost(f"{self.lost.error()}. Nothing was written{hint}")
         locks = " or ".join(grant.what for grant in self.grants)
         return LockLost(f"{locks} is lost: {ENDED}. Nothing was written")

@@ -130,7 +130,7 @@ async def acquire_fences_until_the_release(one, host):
         for name, write in (WRITES | WEAK_WRITES).items():
             with pytest.raises(LockLost):
                 await write(one, name)
-        with pytest.raises(LockLost, match="until release"):
+        with pytest.raises(LockLost, match=r"until release.*in the task that it protects"):
             await one.kv.put("k", 1)
         with pytest.raises(LockLost):
             await lock.release()
