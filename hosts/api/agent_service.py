@@ -34,7 +34,10 @@ from quorate.core.machine.commands import Policy
 from quorate.hosts.agents.directory.directory import PLACEMENT_WAIT_S, Location
 from quorate.hosts.agents.directory.history import AgentHistory
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, oldest_first
-from quorate.hosts.agents.messaging.guaranteed_tells import check_no_deferred_tell
+from quorate.hosts.agents.messaging.deferred_tells import (
+    check_no_deferred_tell,
+    wait_for_deferred_tell,
+)
 from quorate.hosts.agents.messaging.proxy_types import KnownClass, Starts
 from quorate.hosts.agents.model import failed_starts
 from quorate.hosts.agents.model.classes import BUILT_IN, Method
@@ -298,6 +301,7 @@ class AgentService:
         self, name: str, reason: str, life: int = 0, /, **change: Unpack[WriteKeywords]
     ) -> bool:
         """Raises `NotFound` if `life` is given and the agent has another."""
+        await wait_for_deferred_tell(current_turn.get(), name, change.get("timeout"))
         check_no_deferred_tell(current_turn.get(), name, "stop()")
         request = self._begin_write(change)
 

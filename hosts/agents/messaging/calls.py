@@ -38,8 +38,9 @@ from quorate.hosts.agents.messaging.ask_retry import (
 )
 from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.cancellation import CallCanceller, end_asks
+from quorate.hosts.agents.messaging.deferred_tells import check_no_deferred_tell
 from quorate.hosts.agents.messaging.fenced_asks import begin_ask, follow_ask
-from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender, check_no_deferred_tell
+from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
 from quorate.hosts.agents.messaging.kept_tells import KeptTells, UnhandledTell
 from quorate.hosts.agents.messaging.local_methods import LocalMethods
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage

@@ -24,7 +24,6 @@ from quorate.core.errors import (
     Overloaded,
     QuorateError,
     Stopped,
-    UsageError,
 )
 from quorate.core.group.fingerprints import CALLER
 from quorate.core.group.namespaces import RECEIPTS
@@ -72,7 +71,7 @@ from quorate.hosts.agents.model.message import (
 )
 from quorate.hosts.agents.model.names import home_of
 from quorate.hosts.agents.model.transactions import propose_or_raise, still_absent, transact
-from quorate.hosts.agents.model.turn import PREPARING, RUNNING, Turn, current_turn
+from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.state.buffer import OutboxEntry, TurnBuffer
 from quorate.hosts.workers.task_owner import TaskOwner
 
@@ -542,22 +541,6 @@ def _recipient_life(receipt: bytes) -> int:
             return life
         case _:
             return 0
-
-
-def check_no_deferred_tell(turn: Turn | None, target: str, what: str) -> None:
-    """Raise `UsageError` if a turn is about to wait for an agent that lacks one of its tells.
-
-    Only the commit sends that tell, and the commit waits for the turn.
-    """
-    if turn is None or turn.phase not in (PREPARING, RUNNING):
-        return
-    if method := (turn.recipients or {}).get(target):
-        raise UsageError(
-            f"agent {target!r}: {what} cannot follow this turn's tell {method!r}, which is sent "
-            f"only when the turn commits. Make that call before the tell, or await {method}() "
-            'instead of telling it. Or give the tell delivery="at_most_once" to send it at once, '
-            'or delivery="exactly_once" to let later calls pass it'
-        )
 
 
 def _must_wait(turn: Turn, target: str, loop: asyncio.AbstractEventLoop) -> bool:

@@ -10,6 +10,7 @@ from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.system.fence import current_fence, fenced_by, unfenced
 from quorate.hosts.agents.messaging.ask_retry import is_repeated, through_failovers, with_timeout
+from quorate.hosts.agents.messaging.deferred_tells import wait_for_deferred_tell
 from quorate.hosts.agents.messaging.proxy_types import Args, Named, ProxyTypeInfo, split_type_info
 from quorate.hosts.agents.messaging.run_protocols import RunCaller
 from quorate.hosts.agents.messaging.streams import Stream
@@ -21,6 +22,7 @@ from quorate.hosts.agents.model.repeated_attempts import (
     idempotent_attempt,
     note_named_message,
 )
+from quorate.hosts.agents.model.turn import current_turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.calls import Calls
@@ -100,12 +102,21 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         options = self._to.options
         deadline = deadline_in(options) if options else None
         if self._started is None:
+            args = self._begin()
+            if (turn := current_turn.get()) is not None and turn.recipients:
+                yield from self._follow_tells().__await__()
+                if turn.delayed_calls is not None:
+                    self._to = self._to._replace(options=with_time_left(options, deadline))
             try:
-                return (yield from self._ask(self._begin()).__await__())
+                return (yield from self._ask(args).__await__())
             except RunStarted as started:
                 self._started = started.with_traceback(None)
         options = with_time_left(options, deadline)
         return (yield from self._to.calls.runs.answer_of(self._started, options).__await__())
+
+    def _follow_tells(self) -> Awaitable[None]:
+        timeout_s = (self._to.options or {}).get("timeout")
+        return wait_for_deferred_tell(current_turn.get(), self._to.agent, timeout_s)
 
     def _ask(self, args: Args) -> Awaitable[Any]:
         options = self._to.options
@@ -186,6 +197,7 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         if self._started is None:
             stream = self._running
             if stream is None:
+                await self._follow_tells()
                 if work := idempotent_attempt():
                     await work.wait_stored()
                 stream = self._running = self._open()

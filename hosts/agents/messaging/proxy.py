@@ -18,6 +18,7 @@ from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.agents.messaging.run_protocols import RunCaller
 from quorate.hosts.agents.model.durable import PROXY_METHOD, manner_of
 from quorate.hosts.agents.model.message import DEGRADED
+from quorate.hosts.agents.model.turn import current_turn
 lazy from quorate.core.calls.retry import Retry
 lazy from quorate.hosts.agents.messaging.ask_retry import AskHandle
 lazy from quorate.hosts.agents.messaging.calls import Calls
@@ -179,7 +180,8 @@ class AgentProxy(_Names):
 
         async def call(*args: Any, **kwargs: Any) -> Any:  # faster than an `Invocation`
             calls, name, method, options = to
-            if (caller := current_caller.get()) or call_context.get():
+            turn = current_turn.get()
+            if (caller := current_caller.get()) or call_context.get() or (turn and turn.recipients):
                 if isinstance(caller, RunCaller) and caller.awaits_in_step(options):
                     return await caller.invoke(to, args, kwargs, known, detached=False)
                 return await Invocation(to, args, kwargs)

@@ -6,6 +6,7 @@ a turn belong to it until it is closed.
 """
 
 import asyncio
+from collections import deque
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -88,6 +89,8 @@ class Turn:
     recipients: dict[str, str] | None = None
     """Each agent to which its commit sends a stored tell -> the method of a tell that the turn's
     asks must not pass, or "" if they may."""
+    delayed_calls: deque[asyncio.Future[None]] | None = None
+    """The calls of its tasks that wait for such a tell, oldest first. None if none ever has."""
     jobs: dict[str, dict[str, Any]] | None = None
     """The jobs that it has added to its commit, by queue and ID."""
     on_closed: list[Callable[[], object]] = field(default_factory=list)

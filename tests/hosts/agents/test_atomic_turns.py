@@ -1,14 +1,14 @@
 """Nothing that a turn defers takes effect before its commit, and nothing passes its tells after."""
 
 import asyncio
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 
 import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.activation.activation import Activation
-from quorate.hosts.agents.messaging import calls
+from quorate.hosts.agents.messaging import calls, deferred_tells
 from quorate.hosts.agents.model.turn import Turn
 from quorate.hosts.agents.reminders import timers
 from quorate.hosts.agents.state.buffer import TurnBuffer
@@ -113,12 +113,31 @@ async def jobs_of(host):
 
 # --- waiting for what only the commit sends -------------------------------------------------------
 
+
+async def read_in_task_group(log):
+    try:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(log.read())
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from None
+
+
+async def read_and_await_later(log):
+    task = asyncio.create_task(log.read())
+    await pause(0.5)
+    async with asyncio.timeout(0.5):
+        await task
+
+
 WAITS = {
     "ask": lambda agent, log, job: log.read(),
     "pending ask": lambda agent, log, job: log.ask.read(),
     "retried ask": lambda agent, log, job: log.options(retry=3).read(),
     "urgent ask": lambda agent, log, job: log.options(priority="high").read(),
     "ask in a task": lambda agent, log, job: asyncio.create_task(log.read()),
+    "gather": lambda agent, log, job: asyncio.gather(log.read(), pause(0.1)),
+    "task group": lambda agent, log, job: read_in_task_group(log),
+    "task that is awaited later": lambda agent, log, job: read_and_await_later(log),
     "stream": lambda agent, log, job: anext(log.lines()),
     "run": lambda agent, log, job: log.order(),
     "stop": lambda agent, log, job: agent.agents.stop("log"),
@@ -187,6 +206,60 @@ async def test_a_wait_that_needs_nothing_deferred_is_not_refused(size):
         await run_turn(agent, act)
         assert seen[2:] == ["may be passed", "deferred"]
         assert [job.value async for job in host.queue("jobs").take(wait=False)] == ["deferred"]
+
+
+@pytest.mark.parametrize("cls", [Sender, SharingSender])
+@pytest.mark.parametrize("fails", [False, True])
+async def test_the_asks_of_background_tasks_wait_for_the_turn_in_order(cls, fails):
+    async def act(agent, log):
+        log.tell.note("told")
+        tasks.append(asyncio.create_task(log.note("first")))
+        tasks.append(asyncio.ensure_future(anext(log.lines())))
+        await pause(1)
+        assert await agent.agents.get(Log, "other log").read() == []
+        tasks.append(asyncio.create_task(log.note("second")))
+        if fails:
+            raise ValueError("declined")
+
+    async with agent_on(3, cls) as (_, agent):
+        with pytest.raises(ValueError, match="declined") if fails else nullcontext():
+            await run_turn(agent, act)
+        assert seen == ["told", "first", "second"][fails:]
+        assert tasks[1].result() == seen[:-1]
+
+
+def test_injected_bug_the_ask_of_a_background_task_is_refused(monkeypatch):
+    monkeypatch.setattr(deferred_tells, "_is_awaited", lambda *_: True)
+    test = test_the_asks_of_background_tasks_wait_for_the_turn_in_order
+    with pytest.raises(AssertionError):
+        run_test(test, cls=Sender, fails=False)
+
+
+async def test_an_ask_that_a_turn_awaits_through_an_event_is_refused_at_its_timeout():
+    async def act(agent, log):
+        log.tell.note("told")
+        ended = asyncio.Event()
+        task = asyncio.create_task(log.options(timeout=2).read())
+        task.add_done_callback(lambda _: ended.set())
+        await ended.wait()
+        task.result()
+
+    async with agent_on(1) as (_, agent):
+        with pytest.raises(quorate.UsageError, match="commits"):
+            await run_turn(agent, act)
+        assert not seen
+
+
+async def test_an_ask_that_a_step_awaits_is_refused_at_once():
+    async def act(agent, log):
+        log.tell.note("told")
+        with pytest.raises(quorate.UsageError):
+            async with asyncio.timeout(0.5):
+                await asyncio.gather(log.read())
+
+    async with agent_on(1) as (_, agent):
+        script[:] = [act]
+        await agent.act_in_step()
 
 
 async def test_a_task_of_a_turn_that_has_returned_waits_for_its_tell_and_job():
