@@ -30,11 +30,12 @@ from quorate.hosts.runs.replay.interface import Outcome
 from quorate.hosts.runs.replay.tasks import BlockedOn, digest
 from quorate.hosts.runs.rows import LINK, RunRow, StepRow
 from quorate.hosts.runs.step_gate import step_owner
-from quorate.hosts.runs.steps import StepCall, current_run
+from quorate.hosts.runs.steps import StepCall, current_run, step_variable
 
 if TYPE_CHECKING:
     from quorate.core.group.idempotency import WriteKeywords
     from quorate.hosts.agents.activation.crashes import Guard
+    from quorate.hosts.runs.output import StepOutput
     from quorate.hosts.runs.replay.history import History
     from quorate.hosts.runs.replay.sequencer import Sequencer
 
@@ -83,7 +84,7 @@ class StepContext(NamedTuple):
     """Its turn, if the step is a method of the agent."""
 
 
-current_step: ContextVar[StepContext | None] = ContextVar("quorate_step", default=None)
+current_step: Final = cast("ContextVar[StepContext | None]", step_variable)
 """Set while an attempt of a step runs."""
 
 _HINT: Final = "Use quorate.patched() to add, remove or reorder calls"
@@ -119,11 +120,6 @@ def current_scope() -> StepScope | BodyScope | None:
         return None  # a task that has outlived the attempt, or that belongs to another turn
     job.scope = job.scope or StepScope(step.children, job)
     return job.scope
-
-
-def is_in_run() -> bool:
-    """Return whether the calling code belongs to a body or a step."""
-    return current_run.get() is not None or current_step.get() is not None
 
 
 def note_delay(error: Exception) -> None:

@@ -80,8 +80,15 @@ class Steps(Protocol):
 
 current_run: ContextVar[Steps | None] = ContextVar("quorate_run", default=None)
 """Set while a body runs, outside of its steps."""
+step_variable: ContextVar[object] = ContextVar("quorate_step", default=None)
+"""`call_scopes.current_step`, whose type cannot be imported here."""
 last_step: ContextVar[str] = ContextVar("quorate_last_step", default="")
 """The last step whose result this task, or its parent task, received."""
+
+
+def is_in_run() -> bool:
+    """Return whether the calling code belongs to a body or a step."""
+    return current_run.get() is not None or step_variable.get() is not None
 
 
 def _run_of(what: str) -> Steps:

@@ -24,7 +24,6 @@ from quorate.core.values import codec
 from quorate.hosts.agents.model.durable import TakenBack
 from quorate.hosts.agents.model.envelope import error_of
 from quorate.hosts.agents.model.transactions import same_revision
-from quorate.hosts.runs.call_scopes import is_in_run
 from quorate.hosts.runs.counters import events_since
 from quorate.hosts.runs.result_metadata import with_note
 from quorate.hosts.runs.rows import (
@@ -44,6 +43,7 @@ from quorate.hosts.runs.rows import (
     waking,
 )
 from quorate.hosts.runs.step_gate import waiting_for
+from quorate.hosts.runs.steps import is_in_run
 from quorate.hosts.user_code.value_validation import loaded
 lazy from quorate.core.group.group import Group
 lazy from quorate.core.group.subscriptions import Subscription
