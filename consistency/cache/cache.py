@@ -30,7 +30,7 @@ from quorate.consistency.cache.records import (
     Flight,
     failure_of,
 )
-from quorate.core.calls.caller import Resource, recorded
+from quorate.core.calls.caller import Resource, query_of, recorded, take_over_read
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.coordination.leases import Leases
@@ -43,6 +43,7 @@ from quorate.core.system.tasks import end_tasks, shield
 from quorate.core.values import codec
 from quorate.core.values.typed import results
 from quorate.core.values.typed.defaults import own_copy
+from quorate.core.values.typed.details import plain_value
 
 type MaybeAwaitable[T] = Awaitable[MaybeAwaitable[T]] | T
 """Recursive, because mypy cannot infer `T` from an awaitable for `Awaitable[T] | T`."""
@@ -176,17 +177,28 @@ class Cache(PublicApi):
             if timeout is None and not deadline.expired():  # it may have waited for another caller
                 deadline.reschedule(asyncio.get_running_loop().time() + total_s)
 
-        try:
-            async with deadline:
-                return await self._get(
-                    key, fn, plan, level or self.options.level, seconds, on_compute
-                )
-        except TimeoutError:
-            if not deadline.expired():
-                raise  # raised by the function or the group, not by this deadline
-            raise Timeout(
-                f"cache {self.name!r}: no value of {key!r} within {total_s:g} s"
-            ) from None
+        async def fetch() -> Any:
+            try:
+                async with deadline:
+                    return await self._get(
+                        key, fn, plan, level or self.options.level, seconds, on_compute
+                    )
+            except TimeoutError:
+                if not deadline.expired():
+                    raise  # raised by the function or the group, not by this deadline
+                raise Timeout(
+                    f"cache {self.name!r}: no value of {key!r} within {total_s:g} s"
+                ) from None
+
+        async def fetch_encoded() -> bytes:
+            return codec.encode_value(await fetch())
+
+        if record := take_over_read(self, query_of("get_or_compute", key), fetch_encoded):
+            value = codec.decode_with_bytes(await record)
+            with suppress(ValueError):  # a plain result need not fit the annotation
+                return plan.convert(value) if plan.convert else plain_value(value)
+            return plain_value(value)
+        return await fetch()
 
     async def get[D = None](
         self,

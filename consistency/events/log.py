@@ -23,7 +23,14 @@ from quorate.consistency.events.strong import StrongStrand
 from quorate.consistency.guarantees.levels import PlainLevel, ReadLevel, default_level
 from quorate.consistency.guarantees.session import check_session
 from quorate.core.calls.acting_instance import refuse_if_replaced
-from quorate.core.calls.caller import Resource, digest, read_listing, take_over_read, write
+from quorate.core.calls.caller import (
+    Resource,
+    check_read,
+    digest,
+    read_listing,
+    take_over_read,
+    write,
+)
 from quorate.core.calls.pagination import ALL_ROWS, PageBudget, check_limit, too_long
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import Unreadable, UsageError
@@ -449,6 +456,7 @@ class EventLog:
             Stopped: The host has stopped.
             Unavailable: The read level could not be satisfied.
         """
+        check_read("the watch of an event log")
         kind = check_type(type)
         events = self._watch(from_, after, level, session)
         return events if kind is None else _TypedEvents(events, kind)

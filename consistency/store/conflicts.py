@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.store.keyspace import Keyspace
+from quorate.core.calls.caller import check_read
 from quorate.core.errors import Stopped
 from quorate.core.group.signals import NEVER
 from quorate.core.values import codec
@@ -47,6 +48,7 @@ class Conflicts:
         return self
 
     async def __anext__(self) -> ConflictEntry:
+        check_read("store.conflicts()")
         plane = self._core.plane
         while not self._page:
             plane.check()

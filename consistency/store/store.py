@@ -47,6 +47,7 @@ from quorate.core.calls.caller import (
     Effect,
     Read,
     Resource,
+    check_read,
     current_caller,
     perform,
     read_listing,
@@ -634,6 +635,7 @@ class Store[V = Any](PublicApi, TypedKeys):
         Raises:
             UsageError: `listener` is async.
         """
+        check_read("store.on_change()")
         if iscoroutinefunction(listener):
             raise UsageError("on_change() takes a plain function, which may start a task")
 

@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple, Protocol, cast
 from weakref import WeakKeyDictionary
 
 from quorate.core.calls.background_calls import call_context, resend
+from quorate.core.errors import UsageError
 from quorate.core.system.clock import fresh_random
 from quorate.core.system.fence import current_fence, write_in_flight
 from quorate.core.values import codec
@@ -62,7 +63,7 @@ class Read[R](NamedTuple):
 
     resource: Resource
     query: str
-    """The key, or else a text that tells it from the other reads of the resource."""
+    """The key, or else a string that distinguishes it from other reads of the resource."""
     fetch: Callable[[], Awaitable[R]]
 
 
@@ -107,18 +108,23 @@ class Caller:
         return None
 
     def read_value[R](self, read: Read[R]) -> Awaitable[R] | None:
-        """Take over any other read that is no listing, or return None. See `read_key`."""
+        """Take over a read other than `read_key` and `read_listing`, or return None."""
         return None
 
     def read_listing[R](self, read: Read[R]) -> Awaitable[R]:
         """Return the result of a read of several keys, names, jobs or events."""
         return read.fetch()
 
+    def read_refusal(self, what: str) -> UsageError | None:
+        """Return the error for a read that no journal can record, or None if it is allowed."""
+        return None
+
     def check_claim(self, what: str) -> None:
         """Raise if this work may not take a lock or a leadership, such as "lock 'database'"."""
 
 
 current_caller: Final = ContextVar[Caller | None]("quorate_caller", default=None)
+_is_inside_call: Final = ContextVar("quorate_inside_call", default=False)
 
 
 @contextmanager
@@ -165,29 +171,47 @@ def write[F: Callable[..., Awaitable[Any]]](kind: str) -> Callable[[F], F]:
     return decorate
 
 
+def _read_of[R](handle: Handle, query: str, fetch: Callable[[], Awaitable[R]]) -> Read[R]:
+    return Read(handle._resource, query, fetch)  # pyright: ignore[reportPrivateUsage]
+
+
 def read_listing[R](
     handle: Handle, query: object, fetch: Callable[[], Awaitable[R]]
 ) -> Awaitable[R]:
     """Read several keys or events. A run's body may loop over them, so it records the result."""
     if (caller := current_caller.get()) is None:
         return fetch()
-    resource = handle._resource  # pyright: ignore[reportPrivateUsage]
-    return caller.read_listing(Read(resource, f"{type(handle).__name__} {query!a}", fetch))
+    return caller.read_listing(_read_of(handle, f"{type(handle).__name__} {query!a}", fetch))
 
 
 def take_over_read[R](
     handle: Handle, query: str, fetch: Callable[[], Awaitable[R]]
 ) -> Awaitable[R] | None:
     """Return the result of a read if the current caller records it, and otherwise None."""
-    if (caller := current_caller.get()) is None:
-        return None
-    resource = handle._resource  # pyright: ignore[reportPrivateUsage]
-    return caller.read_value(Read(resource, query, fetch))
+    caller = current_caller.get()
+    return caller and caller.read_value(_read_of(handle, query, fetch))
 
 
 def read_value[R](handle: Handle, query: str, fetch: Callable[[], Awaitable[R]]) -> Awaitable[R]:
     """Read cluster state. `hosts/agents/model/write_results.py` must know its result's class."""
-    return take_over_read(handle, query, fetch) or fetch()
+    if current_caller.get() is None:
+        return fetch()
+    return take_over_read(handle, query, fetch) or without_refusals(fetch)
+
+
+async def without_refusals[R](call: Callable[[], Awaitable[R]]) -> R:
+    """Make a call whose implementation uses reads that `check_read` would refuse in a body."""
+    token = _is_inside_call.set(True)
+    try:
+        return await call()
+    finally:
+        with suppress(ValueError):  # the coroutine is being closed from another context
+            _is_inside_call.reset(token)
+
+
+def query_of(method: str, *arguments: object) -> str:
+    """Identify a read by its strings, because numbers and objects may differ in a replay."""
+    return f"{method} {[argument for argument in arguments if type(argument) is str]!a}"
 
 
 def recorded[F: Callable[..., Awaitable[Any]]](method: F) -> F:
@@ -197,17 +221,27 @@ def recorded[F: Callable[..., Awaitable[Any]]](method: F) -> F:
     async def call(self: Handle, *args: Any, **options: Any) -> Any:
         if current_caller.get() is None:
             return await method(self, *args, **options)
-        # A replay may compute a number anew, and an object may have another address.
-        names = [one for one in (*args, *options.values()) if type(one) is str]
-        query = f"{method.__name__} {names!a}"
+        query = query_of(method.__name__, *args, *options.values())
         return await read_value(self, query, partial(method, self, *args, **options))
 
     return cast(F, call)
 
 
 def unrecorded() -> AbstractContextManager[None]:
-    """Keep a body from recording the reads of a block, because they are quorate's own."""
+    """Mark the reads of a block as quorate's own, so a body neither records nor refuses them."""
     return calling_as(Caller())
+
+
+def read_refusal(what: str) -> UsageError | None:
+    """Return the error with which the current caller refuses a read that cannot be recorded."""
+    caller = current_caller.get()
+    return None if caller is None or _is_inside_call.get() else caller.read_refusal(what)
+
+
+def check_read(what: str) -> None:
+    """In a run's body, raise `UsageError` for a read that is open-ended or is not awaited."""
+    if (error := read_refusal(what)) is not None:
+        raise error
 
 
 def check_claim(what: str) -> None:

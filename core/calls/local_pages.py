@@ -4,8 +4,9 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, NoReturn
 
+from quorate.core.calls.caller import Handle, query_of, read_refusal, read_value
 from quorate.core.calls.pagination import (
     ALL_ROWS,
     PAGE_ROWS,
@@ -103,6 +104,39 @@ class LocalPages[T](Page[T]):
     def __radd__(self, other: list[T]) -> list[T]:
         self._read_now()
         return NotImplemented  # `list` adds the rows, and `+=` stays in place
+
+
+def recorded_pages[T](
+    handle: Handle,
+    method: str,
+    arguments: tuple[object, ...],
+    listing: Callable[[str, int | None], LocalPages[T]],
+    after: str,
+    limit: int | None,
+    *,
+    to_plain: Callable[[T], Any],
+    from_plain: Callable[[Any], T],
+) -> LocalPages[T]:
+    """Return `listing(after, limit)`. A run's body must await it, and records each page."""
+    refusal = read_refusal(f"{method}() without `await`")
+    if refusal is None:
+        return listing(after, limit)
+
+    def refuse(*_: object) -> NoReturn:
+        raise refusal
+
+    async def catch_up() -> None:
+        """`listing` catches up by itself."""
+
+    async def read(cursor: str, size: int) -> Page[T]:
+        async def fetch() -> Page[Any]:
+            page = await listing(cursor, None if size == ALL_ROWS else size)
+            return Page(map(to_plain, page), page.after, page.cursor)
+
+        page = await read_value(handle, query_of(method, *arguments, cursor), fetch)
+        return Page(map(from_plain, page), page.after, page.cursor)
+
+    return LocalPages(refuse, catch_up, read, after, limit, method, is_slow=True, is_snapshot=True)
 
 
 def _after_reading(method: Callable[..., Any]) -> Callable[..., Any]:

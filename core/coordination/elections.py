@@ -7,7 +7,7 @@ intermediate ones. The group's event history has them all.
 from collections.abc import AsyncIterator
 from typing import Any, NamedTuple, TypeForm, Unpack
 
-from quorate.core.calls.caller import Resource, recorded
+from quorate.core.calls.caller import Resource, check_read, recorded
 from quorate.core.coordination.claims import Claim, Claims
 from quorate.core.coordination.holders import Holder, holding
 from quorate.core.coordination.kv import Level
@@ -234,6 +234,7 @@ class _Leaders(AsyncIterator[Leader]):
         self._seen: tuple[int, bytes] | None = None
 
     async def __anext__(self) -> Leader:
+        check_read("the watch of an election")
         record = await self._transport.wait_elected(self._name, self._seen)
         self._seen = proclaimed(record)
         return leader_of(self._name, record, self._kind)

@@ -16,7 +16,7 @@ from contextlib import suppress
 from copy import copy, deepcopy
 from typing import Any, Final, cast
 
-from quorate.core.calls.caller import Caller, calling_as
+from quorate.core.calls.caller import check_read, unrecorded
 from quorate.core.calls.pagination import Page
 from quorate.core.errors import (
     Compacted,
@@ -88,7 +88,7 @@ class _Keeper:
         began = self.transport.clock.monotonic()
         while after is not None:
             try:
-                with calling_as(Caller()):  # in a run's body, a replay would get old pages
+                with unrecorded():  # in a run's body, a replay would get old pages
                     pages.append(await self._read(after, limit))
                 after = pages[-1].after
             except LimitExceeded:  # too large for one response to a client
@@ -113,7 +113,7 @@ class _Keeper:
             # The copies wake together, because they count from the same read.
             due_in_s = self.current_at + CONFIRM_S - now()
             await asyncio.sleep(due_in_s if due_in_s > 0 else CONFIRM_S)
-            with suppress(QuorateError), calling_as(Caller()):
+            with suppress(QuorateError), unrecorded():
                 async with latest.turn:
                     if latest.began <= self.current_at:
                         began = now()
@@ -251,6 +251,7 @@ class Followed[V = Any](Mapping[str, V]):
             ConfigError: The hosts now refuse the client's credentials.
             Stopped: The mapping, its host or its client was closed.
         """
+        check_read("a followed mapping")
         return self._wait(reader(), timeout)  # not async, because another task may await it
 
     async def _wait(self, reader: object, timeout: float | None) -> None:
@@ -265,6 +266,7 @@ class Followed[V = Any](Mapping[str, V]):
         self._seen[reader] = keeper.changes
 
     def _values(self) -> dict[str, Any]:
+        check_read("a followed mapping")
         if error := self._keeper.ended or self._keeper.rejection:
             raise copy(error)
         self._seen.setdefault(reader(), self._keeper.changes)

@@ -7,6 +7,7 @@ history raises `Compacted`, unless the host has recorded that none of it concern
 
 from typing import Any, Final, Literal, NamedTuple, Protocol, Self, TypeForm, cast
 
+from quorate.core.calls.caller import check_read
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import QuorateError, Unreadable, UsageError
 from quorate.core.group.history_reader import SharedHistory, cost_of
@@ -163,6 +164,7 @@ class Watch[V = Any](PublicApi):
         return self
 
     async def __anext__(self) -> Event[V]:
+        check_read("a watch")
         while self._at >= len(self._page):
             await self._fill()
         event = self._page[self._at]

@@ -16,6 +16,7 @@ from pydantic import Field
 from pydantic_ai import RunContext, RunUsage, Tool, ToolFailed
 
 from quorate.core import errors
+from quorate.core.calls.caller import unrecorded
 from quorate.core.system.tasks import start_task
 from quorate.core.values.typed.details import plain_value
 from quorate.hosts.agents.activation.activation import Activation
@@ -204,7 +205,8 @@ class Delegation:
                 child = self._runs.get(link.child)
                 with suppress(errors.QuorateError):
                     await child.cancel()
-                    await child
+                    with unrecorded():
+                        await child
                 if not await _may_have_effects(tool.proxy(caller), link.child):
                     steps.append(link.step)
         return steps

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, cast, get_args
 
 from pydantic_core import from_json
 
+from quorate.core.calls.caller import unrecorded
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.structures.type_guards import is_int
 from quorate.hosts.agents.model.durable import TakenBack
@@ -186,7 +187,8 @@ class ChatEvents(AsyncIterator[ChatEvent]):
             try:
                 piece = await anext(self._pieces)
             except (StopAsyncIteration, QuorateError) as error:
-                end = await self._end(error)
+                with unrecorded():  # a body may read the events of an answer, which has ended
+                    end = await self._end(error)
                 self._ended = True
                 return end
             if (event := self._decoded(piece)) is not None:

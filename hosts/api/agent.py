@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Self, cast
 
 from quorate.consistency.guarantees.levels import PlainLevel
 from quorate.core.calls.background_calls import wait_for_earlier_turns
+from quorate.core.calls.caller import check_read
 from quorate.core.calls.retry import Retry
 from quorate.hosts.agents.model.blocking import THREADS, refuse_in_thread
 from quorate.hosts.agents.model.hooks import AgentHooks, Delivery, OnCancel, Priority
@@ -223,6 +224,7 @@ class Agent(AgentHooks):
         Returns:
             The `id`, `due`, `every` and `data` of each reminder, sorted by ID.
         """
+        check_read("self.reminders()")
         return _services(self._activation).reminders.of(self._activation)
 
     @property

@@ -17,7 +17,8 @@ from typing import (
 )
 
 from quorate.core.calls.background_calls import resends_refusals, wait_for_earlier_turns
-from quorate.core.calls.caller import Resource, read_value, recorded
+from quorate.core.calls.caller import Resource, check_read, read_value, recorded
+from quorate.core.calls.local_pages import recorded_pages
 from quorate.core.calls.pagination import check_limit
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import Retry
@@ -42,7 +43,7 @@ from quorate.hosts.agents.model.names import check_name, home_of
 from quorate.hosts.agents.ownership.owner_links import check_link
 from quorate.hosts.api.agent_service import AgentService, deadline_of
 from quorate.hosts.api.ignored_args import IgnoredArgsCheck
-from quorate.hosts.api.listing import AgentPages, filter_of
+from quorate.hosts.api.listing import AgentInfo, AgentPages, filter_of
 from quorate.hosts.api.start_plans import START_S, Blueprint
 from quorate.hosts.queues.handler_runner import Stage
 from quorate.hosts.queues.job_service import Jobs
@@ -673,6 +674,7 @@ class Agents(PublicApi):
         Returns:
             The location, or None if this host knows no live agent with the name.
         """
+        check_read("agents.look()")
         return self._service.look(name)
 
     @property
@@ -737,8 +739,16 @@ class Agents(PublicApi):
             Unavailable: The result was awaited or iterated, and the cluster did not answer in time.
         """
         check_limit(limit, LIST_AGENTS_MAX)
-        return self._service.list(
-            pattern, prefix, filter_of(kind, host, status, meta), after, limit
+        listing = partial(self._service.list, pattern, prefix, filter_of(kind, host, status, meta))
+        return recorded_pages(
+            self,
+            "agents.list",
+            (pattern, prefix, host, status),
+            listing,
+            after,
+            limit,
+            to_plain=tuple,
+            from_plain=AgentInfo._make,
         )
 
     def find(self, text: str, *, limit: int | None = None, after: str = "") -> AgentPages:
@@ -771,6 +781,7 @@ class Agents(PublicApi):
         Returns:
             The number of agents.
         """
+        check_read("agents.count()")
         return self._service.group.machine.agents_count(prefix)
 
     def watch(
@@ -802,6 +813,7 @@ class Agents(PublicApi):
         Returns:
             The events, oldest first, as dicts with `revision`, `what`, `epoch`, `host` and `why`.
         """
+        check_read("agents.history()")
         return self._service.history.of(name, limit)
 
     # --- inspection -------------------------------------------------------------------------------
@@ -880,6 +892,7 @@ class Agents(PublicApi):
         Returns:
             One dict for each host, with its ID, labels, capacity, load and number of agents.
         """
+        check_read("agents.hosts()")
         return self._service.placement.candidates.hosts()
 
     def dead_letters(self, name: str | None = None) -> builtins.list[DeadLetter]:
@@ -894,6 +907,7 @@ class Agents(PublicApi):
         Returns:
             The dead letters, oldest first.
         """
+        check_read("agents.dead_letters()")
         return self._service.dead_letters(name)
 
     def reports(self) -> builtins.list[Any]:
@@ -902,6 +916,7 @@ class Agents(PublicApi):
         Returns:
             The reports that this host has recorded.
         """
+        check_read("agents.reports()")
         return self._service.reports()
 
     def monitor(self, name: str) -> Any:
@@ -913,6 +928,7 @@ class Agents(PublicApi):
         Returns:
             An awaitable that gives the reason, or `"not_found"` if the agent does not exist.
         """
+        check_read("agents.monitor()")
         return self._group.own_loop.call(lambda: self._service.ownership.watch_exit(name))
 
     async def ready(self, timeout: float | None = None) -> None:

@@ -6,6 +6,7 @@ from types import TracebackType
 from typing import Any, Self, TypeForm, Unpack
 lazy from asyncio import AbstractEventLoop
 
+from quorate.core.calls.caller import Resource
 from quorate.core.coordination.barriers import Barrier
 from quorate.core.coordination.claims import WAIT_S, Claims
 from quorate.core.coordination.elections import Election
@@ -57,6 +58,8 @@ class Client(ABC):
         asyncio.run(main())
         ```
     """
+
+    _resource = Resource("cluster", is_own=False)
 
     @property
     @abstractmethod

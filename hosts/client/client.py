@@ -9,10 +9,12 @@ import sys
 import threading
 from collections.abc import Callable
 from contextlib import nullcontext
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
+from quorate.core.calls.caller import query_of, read_value
 from quorate.core.calls.retry import Retry
 from quorate.core.coordination.kv import KV
 from quorate.core.coordination.leases import TTL_MIN_S, Leases
@@ -236,12 +238,13 @@ class RemoteClient(Client):
     async def health(
         self, *, timeout: float | None = None, retry: Retry | int | None = None
     ) -> Health:
-        verdict = await self._parts.transport.once.again(
+        fetch = partial(
+            self._parts.transport.once.again,
             lambda left_s: self._parts.link.read("health", left_s),
             timeout=timeout,
             retry=retry,
         )
-        return health_of(verdict)
+        return health_of(await read_value(self, "health", fetch))
 
     async def request(
         self,
@@ -256,12 +259,18 @@ class RemoteClient(Client):
         declared = table.callable_by_name(operation)
         send = link.change if declared.writes else link.read
         names_token = fields.get("token") and (fields.get("lock") or fields.get("election"))
-        with without_holds() if names_token else nullcontext():
-            return await once.again(
-                lambda left_s: send(table.WIRE_PREFIX + operation, left_s, request_id, fields),
-                timeout=declared.timeout_s if timeout is None else timeout,
-                request_id=request_id,
-            )
+
+        async def call() -> Any:
+            with without_holds() if names_token else nullcontext():
+                return await once.again(
+                    lambda left_s: send(table.WIRE_PREFIX + operation, left_s, request_id, fields),
+                    timeout=declared.timeout_s if timeout is None else timeout,
+                    request_id=request_id,
+                )
+
+        if declared.writes:
+            return await call()
+        return await read_value(self, query_of(operation, *fields.values()), call)
 
     def statistics(self) -> dict[str, Any]:
         return {**self._parts.link.statistics(), "leases": self.leases.statistics()}

@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
+from itertools import starmap
 from typing import Any, cast
 
 from quorate.core.calls.background_calls import call_context
@@ -26,7 +27,7 @@ from quorate.hosts.runs.listing import Query
 from quorate.hosts.runs.result_metadata import with_note
 from quorate.hosts.runs.run import Run
 from quorate.hosts.runs.run_service import RunCall, RunStart, converter_of
-from quorate.hosts.runs.schedules import Schedule
+from quorate.hosts.runs.schedules import Schedule, schedule_of
 
 Heard = dict[str, Any] | NotFound | None
 """The result or error of `describe` on a host."""
@@ -112,13 +113,6 @@ class RemoteRunHandleService:
         return RemoteStream(self._transport.link, "run.pieces", stream, cursor=after)
 
 
-def _schedule(row: Any) -> Schedule:
-    """Join a schedule with the attributes that are not part of its tuple."""
-    schedule, attributes = row
-    cast("dict[str, Any]", vars(schedule)).update(attributes)
-    return schedule
-
-
 class RemoteRunService:
     """Provides the methods of `RunService`."""
 
@@ -161,7 +155,9 @@ class RemoteRunService:
     async def schedules(self, after: str, limit: int, timeout: float | None) -> Sequence[Schedule]:
         link, seconds = self._transport.link, self._transport.seconds(timeout)
         try:
-            return list(map(_schedule, await link.read("runs.schedules", seconds, after, limit)))
+            return list(
+                starmap(schedule_of, await link.read("runs.schedules", seconds, after, limit))
+            )
         except LimitExceeded:  # the answer has no cursor, so the host cannot truncate it
             if limit == 1:
                 raise

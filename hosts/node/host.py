@@ -21,6 +21,7 @@ from quorate.consistency.guarantees.session import Session
 from quorate.consistency.replica.definitions import SIBLINGS_MAX
 from quorate.consistency.store.store import Store
 from quorate.consistency.store.system_stores import refuse_internal_store
+from quorate.core.calls.caller import check_read, query_of, read_value, without_refusals
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import Retry
 from quorate.core.coordination.claims import Claims
@@ -350,14 +351,14 @@ class Host(Client, PublicApi):
                 except NotCommitted as unavailable:
                     error = unavailable
                 # A joining host has a leader, although a lagging member may call it removed.
-                is_removed = isinstance(error, RemovedFromCluster) and self.leader is None
+                is_removed = isinstance(error, RemovedFromCluster) and not self.runtime.group.leader
                 if is_removed and not self.runtime.bootstrap.may_return:
                     raise error
             await asyncio.sleep(min(READY_RETRY_S, left()))
         self.check()
         if self._is_opening:
             raise error
-        waits_for = self.runtime.bootstrap.waits_for(self.leader)
+        waits_for = self.runtime.bootstrap.waits_for(self.runtime.group.leader)
         if waits_for is not None and not self.runtime.group.is_removed():
             for peer, link in self.runtime.mesh.reachability().items():
                 if problem := link.get("problem"):  # such as a rejected certificate
@@ -386,6 +387,7 @@ class Host(Client, PublicApi):
             `members`. A started host adds its Raft status, such as `role`, `leader`, `term` and
             `commit_index`, and `leaving`, the phase of its stop or removal.
         """
+        check_read("host.status()")
         in_service = self.state == "running" and self.failure is None
         known: dict[str, Any] = {
             "host": self.id,
@@ -418,8 +420,9 @@ class Host(Client, PublicApi):
         Raises:
             Stopped: This host is stopping or has stopped.
         """
-        seconds = self.runtime.group.seconds(timeout)
-        return health_of(await self.runtime.own_loop.bring(lambda: self.survey.health(seconds)))
+        asked = partial(self.survey.health, self.runtime.group.seconds(timeout))
+        fetch = partial(self.runtime.own_loop.bring, asked)
+        return health_of(await read_value(self, "health", fetch))
 
     async def ok_to_stop(self, host: str | None = None, *, timeout: float | None = None) -> Health:
         """Report whether a member can be stopped now without a loss of availability or data.
@@ -442,7 +445,8 @@ class Host(Client, PublicApi):
         asked = partial(
             self.survey.ok_to_stop, host or self.id, self.runtime.group.seconds(timeout)
         )
-        return health_of(await self.runtime.own_loop.bring(asked))
+        fetch = partial(self.runtime.own_loop.bring, asked)
+        return health_of(await read_value(self, query_of("ok_to_stop", host), fetch))
 
     async def request(
         self,
@@ -474,7 +478,10 @@ class Host(Client, PublicApi):
         if timeout is None:
             timeout = api.table.callable_by_name(operation).timeout_s
         call = api.Call(self, "admin", self.runtime.group.seconds(timeout), request_id)
-        return await self.runtime.own_loop.bring(lambda: call.perform(operation, fields))
+        send = partial(self.runtime.own_loop.bring, partial(call.perform, operation, fields))
+        if api.table.callable_by_name(operation).writes:
+            return await without_refusals(send)
+        return await read_value(self, query_of(operation, *fields.values()), send)
 
     def statistics(self) -> dict[str, Any]:
         """Return this host's counters and gauges.
@@ -539,6 +546,7 @@ class Host(Client, PublicApi):
     @property
     def leader(self) -> str | None:
         """The ID of the leader, or None if this host knows of none."""
+        check_read("host.leader")
         return None if self._runtime is None else self._runtime.group.leader
 
     @property

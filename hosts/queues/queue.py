@@ -16,6 +16,7 @@ from quorate.core.calls.acting_instance import acting_instance, refuse_if_replac
 from quorate.core.calls.background_calls import call_context, wait_for_earlier_turns
 from quorate.core.calls.caller import (
     Resource,
+    check_read,
     current_caller,
     digest,
     read_listing,
@@ -520,6 +521,7 @@ class Queue[V = Any]:
         Raises:
             Stopped: The host has stopped or left the cluster, or the client was closed.
         """
+        check_read("queue.work()")
         checks.seconds("ttl", ttl, 0.1)
         checks.seconds("timeout", timeout or 0, 0)
         checks.seconds("grace", 0 if grace is None else grace, 0)
@@ -776,4 +778,5 @@ class _JobIterator[V = Any](AsyncIterator[Job[V]]):
         self._take = take
 
     async def __anext__(self) -> Job[V]:
+        check_read("queue.take()")
         return await self._take()

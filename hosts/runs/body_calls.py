@@ -7,7 +7,8 @@ step, and takes effect once under its ID.
 
 A read is recorded like an ask without effect. If the journal cannot take the read of a key, or not
 before command version 13, that is still recorded once the body writes the key. Otherwise a replay
-would see that write too early, and take another path.
+would see that write too early, and take another path. A read that is open-ended or is not
+awaited cannot be recorded, and is refused.
 """
 
 import asyncio
@@ -31,6 +32,7 @@ from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Named
 from quorate.hosts.agents.model.argument_checksum import checksum
 from quorate.hosts.agents.model.argument_digests import Content
 from quorate.hosts.agents.model.durable import PROBE
+from quorate.hosts.agents.model.envelope import UNDO_WAITS
 from quorate.hosts.agents.model.message import IMPLICIT, OWNER
 from quorate.hosts.agents.model.repeated_attempts import (
     Recipient,
@@ -46,14 +48,14 @@ from quorate.hosts.agents.model.write_results import pack, unpack
 from quorate.hosts.agents.state.deduplication import RELEASED
 from quorate.hosts.runs.call_scopes import BodyScope, StepScope, content_of, current_scope
 from quorate.hosts.runs.child_links import LISTING, VALUE_READ, Link
-from quorate.hosts.runs.recorded_ask import RecordedAsk
-from quorate.hosts.runs.recording_rules import (
+from quorate.hosts.runs.proxy_call_recording import (
     exactly_once_options,
     is_exactly_once,
     is_recorded_ask,
     needs_position_id,
     recording_scope,
 )
+from quorate.hosts.runs.recorded_ask import RecordedAsk
 from quorate.hosts.runs.replay.tasks import digest
 from quorate.hosts.runs.rows import READ, WRITES_AT_ONCE, StepRow
 from quorate.hosts.runs.run_attempt import RunAttempt
@@ -78,12 +80,15 @@ class BodyCalls(RunAttempt):
         owner: str,
         retry_id: str,
         refuse_claim: Callable[[str], None],
+        *,
+        refuses_reads: bool,
     ) -> None:
         super().__init__(owner, "")
         self.scope = scope
         self._group = group
         self._retry_id = retry_id
         self._refuse_claim = refuse_claim
+        self._refuses_reads = refuses_reads
         self._reads: dict[tuple[str, str], dict[str, StepRow]] = defaultdict(dict)
         """The reads that are not recorded yet, by the namespace or store and the key."""
         self._reads_bytes = 0
@@ -94,6 +99,17 @@ class BodyCalls(RunAttempt):
     def check_claim(self, what: str) -> None:
         if self.is_current():
             self._refuse_claim(what)
+
+    def read_refusal(self, what: str) -> UsageError | None:
+        if not (self._refuses_reads and self.is_current()):
+            return None
+        error = UsageError(
+            f"the body of a run cannot use {what}, because the journal cannot record it and a "
+            "replay would see something else. Move the call into a step, and return what the body "
+            "needs"
+        )
+        vars(error)[UNDO_WAITS] = True
+        return error
 
     def leaves_to_turn(self) -> bool:
         return False

@@ -27,7 +27,7 @@ from quorate.hosts.agents.model.message import MIN_VERSION
 from quorate.hosts.agents.model.names import check_durable
 from quorate.hosts.runs.call_scopes import BodyScope, StepScope, content_of, current_scope
 from quorate.hosts.runs.children import Child
-from quorate.hosts.runs.recording_rules import (
+from quorate.hosts.runs.proxy_call_recording import (
     Scope,
     exactly_once_options,
     is_foreign,
@@ -59,6 +59,8 @@ class ChildCall(Invocation):
         declared: The method, if the proxy or this host knows the agent's class.
         detached: Whether the child is neither cancelled nor retried with its parent.
     """
+
+    _may_start_run = True
 
     __slots__ = ("_calling_body", "_declared", "_detached", "number")
 
@@ -206,7 +208,7 @@ class ChildCall(Invocation):
             self._become_probe(self._options)
             stream = self._running = self._open()
             try:
-                return await stream.next()
+                return await self._next_item(stream)
             except RunStarted as started:
                 probed_id = _probed_id(started)
         self._args = self._running = None

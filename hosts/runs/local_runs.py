@@ -25,6 +25,7 @@ from quorate.core.system.fence import Fence, current_fence
 from quorate.core.telemetry.tracing import capture
 from quorate.core.telemetry.usage_warnings import warn_once
 from quorate.core.values import codec
+from quorate.core.version import CALL_RULES_VERSION
 from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.model.envelope import encode_call, error_parts
 from quorate.hosts.agents.model.message import MIN_VERSION
@@ -198,6 +199,7 @@ class LocalRuns(Deliveries):
         if fingerprint := self.fingerprint(id_, arguments, caller):
             carried = {**(carried or {}), fingerprints.FINGERPRINT: fingerprint}
         run = RunRow(name, method, body, now_ms, now_ms, carried=carried, min_version=min_version)
+        run = run._replace(refuses_reads=group.machine.command_version >= CALL_RULES_VERSION)
         new = [still_absent(id_, RUNS)]
         at_ms = self.due_ms(delay_s)
         writes: list[commands.Command] = []

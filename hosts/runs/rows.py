@@ -153,6 +153,11 @@ class RunRow(NamedTuple):
 
     They count as clean-up, like `StepRow.cleanup`, but that is known only once the run has failed.
     """
+    refuses_reads: bool = False
+    """Whether it began at command version 13 or later, so a read that cannot be recorded raises.
+
+    An older run may depend on such a read, and goes on making it in each replay.
+    """
 
     @property
     def is_over(self) -> bool:

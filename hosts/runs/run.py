@@ -3,9 +3,12 @@
 from collections.abc import Awaitable, Callable, Generator
 from typing import Any, Unpack
 
-from quorate.core.calls.caller import Resource, recorded
+from quorate.core.calls.caller import Resource, check_read, recorded, take_over_read
 from quorate.core.group.idempotency import WriteKeywords
-from quorate.hosts.runs.result_metadata import read_result
+from quorate.core.values import codec
+from quorate.core.values.typed.details import EncodedValue
+from quorate.hosts.runs.call_scopes import BodyScope, StepScope, current_scope
+from quorate.hosts.runs.result_metadata import note_of, read_result, with_note
 from quorate.hosts.runs.retention import next_erasures
 from quorate.hosts.runs.rows import check_channel, check_name
 from quorate.hosts.runs.run_handle_service import RunHandleService
@@ -53,6 +56,7 @@ class Run[R](Awaitable[R]):
         Raises:
             NotFound: There is no such run.
         """
+        check_read("run.status")
         return self._service.status
 
     def describe(self) -> dict[str, Any]:
@@ -73,6 +77,7 @@ class Run[R](Awaitable[R]):
         Raises:
             NotFound: There is no such run.
         """
+        check_read("run.describe()")
         return self._service.describe()
 
     @property
@@ -115,6 +120,7 @@ class Run[R](Awaitable[R]):
         Returns:
             The names of the steps.
         """
+        check_read("run.not_undone()")
         return self._service.not_undone()
 
     # --- waiting ----------------------------------------------------------------------------------
@@ -123,7 +129,21 @@ class Run[R](Awaitable[R]):
         return self._answer().__await__()
 
     async def _answer(self) -> R:
+        scope = current_scope()
+        # A child's result has its own record. Any other run may be retried or deleted later.
+        is_other = isinstance(scope, BodyScope) and self.id not in scope.started
+        if is_other and (record := take_over_read(self, "answer", self._encoded_answer)):
+            data, note = await record
+            return read_result(with_note(codec.decode_with_bytes(data), note), self._made)
         return read_result(await self._service.answer(), self._made)
+
+    async def _encoded_answer(self) -> tuple[bytes, str]:
+        if isinstance(scope := current_scope(), StepScope):
+            scope.release_host()
+        answer = await self._service.answer()
+        if note := note_of(answer):
+            answer = list(answer)
+        return answer.data if isinstance(answer, EncodedValue) else codec.encode_value(answer), note
 
     # --- changes ----------------------------------------------------------------------------------
 
@@ -226,6 +246,7 @@ class Run[R](Awaitable[R]):
         Raises:
             UsageError: `after` is not a cursor.
         """
+        check_read("run.watch()")
         return self._service.watch(after)
 
     def pieces(self, *, after: int = 0, channel: str = "") -> RunPieces:

@@ -22,7 +22,7 @@ from quorate.hosts.runs.call_scopes import content_of, current_scope, current_st
 from quorate.hosts.runs.child_call import ChildCall
 from quorate.hosts.runs.child_links import TELL
 from quorate.hosts.runs.children import Tell
-from quorate.hosts.runs.recording_rules import (
+from quorate.hosts.runs.proxy_call_recording import (
     exactly_once_options,
     is_exactly_once,
     is_foreign,

@@ -6,11 +6,14 @@ client.
 
 import inspect
 from collections.abc import Awaitable
+from functools import partial
+from itertools import starmap
+from operator import attrgetter
 from typing import Any, Never, Unpack, cast
 
-from quorate.core.calls.caller import Resource, recorded
-from quorate.core.calls.local_pages import LocalPages
-from quorate.core.calls.pagination import Page, Pages, check_limit, paged
+from quorate.core.calls.caller import Resource, query_of, read_value, recorded
+from quorate.core.calls.local_pages import LocalPages, recorded_pages
+from quorate.core.calls.pagination import Page, Pages, check_limit, following
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import Retry
 from quorate.core.coordination.guard_and_barrier_rows import check_number
@@ -31,6 +34,7 @@ from quorate.hosts.runs.run_service import RunCall, RunService, RunStart, conver
 from quorate.hosts.runs.schedules import (
     Schedule,
     check_schedule_name,
+    schedule_of,
 )
 from quorate.hosts.runs.steps import check_seconds
 from quorate.hosts.user_code.value_validation import check_id
@@ -237,13 +241,21 @@ class Runs(PublicApi):
             Unavailable: The cluster did not answer in time.
         """
         check_limit(limit, PAGE_ROWS_MAX)
-        return paged(
-            lambda at, size: self._service.schedules(at, size, timeout),
-            after,
-            limit,
-            "runs.schedules",
-            lambda one: one.name,
-        )
+
+        async def read(at: str, size: int) -> Page[Schedule]:
+            async def fetch() -> Page[Any]:
+                rows = await self._service.schedules(at, size, timeout)
+                last = (
+                    rows.after
+                    if isinstance(rows, Page)
+                    else following(rows, size, attrgetter("name"))
+                )
+                return Page(((tuple(row), vars(row)) for row in rows), last)
+
+            page = await read_value(self, query_of("schedules", at), fetch)
+            return Page(starmap(schedule_of, page), page.after)
+
+        return Pages(read, after, limit, "runs.schedules")
 
     @property
     def _resource(self) -> Resource:
@@ -341,7 +353,17 @@ class Runs(PublicApi):
         """
         check_limit(limit, PAGE_ROWS_MAX)
         query = Query(pattern, status, agent, since, until, order).checked(after)
-        return self._service.list(query, after, limit)
+        listing = partial(self._service.list, query)
+        return recorded_pages(
+            self,
+            "runs.list",
+            query,
+            listing,
+            after,
+            limit,
+            to_plain=attrgetter("id"),
+            from_plain=self.get,
+        )
 
     @recorded
     async def count(

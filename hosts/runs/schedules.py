@@ -9,7 +9,7 @@ The key outlives the schedule's row, and also holds back a run that is retried.
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from datetime import UTC, datetime
 from itertools import batched, chain, count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -18,6 +18,7 @@ from quorate.core.errors import NotFound, Refused, Timeout, UsageError
 from quorate.core.machine import commands
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.values import codec
+from quorate.core.version import CALL_RULES_VERSION
 from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.agents.model.transactions import same_revision, still_absent, transact
 from quorate.hosts.runs import concurrency_keys, cron
@@ -81,6 +82,13 @@ class Schedule(_ScheduleFields):
     paused: bool = False
     skipped: int = 0
     last_skipped: float | None = None
+
+
+def schedule_of(fields: Iterable[Any], attributes: dict[str, Any]) -> Schedule:
+    """Rebuild a schedule from its tuple and the attributes that are not part of that."""
+    schedule = Schedule(*fields)
+    vars(schedule).update(attributes)
+    return schedule
 
 
 def read_schedule(record: KvRecord) -> ScheduleRow:
@@ -299,6 +307,7 @@ class Schedules(LeaderTask):
                 now.cluster_ms,
                 schedule=name,
                 min_version=row.min_version,
+                refuses_reads=self._group.machine.command_version >= CALL_RULES_VERSION,
             )
             run = with_schedule_key(self._group, run)
             following = following._replace(last=id_)

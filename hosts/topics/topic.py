@@ -12,7 +12,7 @@ from quorate.consistency.store.options import UpdateOptions
 from quorate.consistency.store.receipts import Receipt
 from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.calls.background_calls import call_context, wait_for_earlier_turns
-from quorate.core.calls.caller import Effect, Resource, perform, recorded
+from quorate.core.calls.caller import Effect, Resource, check_read, perform, recorded
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import Retry, retry_of
 from quorate.core.errors import LimitExceeded, Unreadable, UsageError, WrongType
@@ -350,6 +350,7 @@ class TopicWatch[T](PublicApi):
             Stopped: The host or client stopped.
             UsageError: The watch has no group, another task is reading it, or `fn` is not callable.
         """
+        check_read("the watch of a topic")
         member = self._member("work")
         if not callable(fn):
             raise UsageError(f"work() takes a function of one message, not {fn!r:.60}")
@@ -367,6 +368,7 @@ class TopicWatch[T](PublicApi):
         return of_loop
 
     async def __anext__(self) -> Message[T]:
+        check_read("the watch of a topic")
         if call_context.get():  # this may acknowledge the previous message
             await wait_for_earlier_turns()
         row = await self.reader.next()

@@ -7,7 +7,7 @@ with them. `retried_attempt.py` writes it, and an operator's retry adds a choice
 from dataclasses import astuple, dataclass, field
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Self
 
-from quorate.core.calls.caller import Caller, calling_as, digest
+from quorate.core.calls.caller import digest, unrecorded
 from quorate.core.coordination.kv import KV
 from quorate.core.errors import Refused, UsageError
 from quorate.core.group.namespaces import RECEIPTS
@@ -108,7 +108,7 @@ async def choose_delivery(
             f'delivery= must be "exactly_once" or "at_least_once", not {delivery!r:.60}'
         )
     receipts = KV(transport, RECEIPTS)
-    with calling_as(Caller()):  # a body must not record these calls
+    with unrecorded():  # a body must not record these calls
         records = await receipts.range(_prefix(name), timeout=timeout)
         stored = {record.key: Doubts(*record.value[:6]) for record in records}
         if not (stopped := [key for key in stored if stored[key].has_stopped]):

@@ -59,6 +59,7 @@ def node_of(thing: Any) -> Any:
     return [node for node in body if getattr(node, "name", None) == thing.__name__][-1]
 
 
+@cache
 def resolve(module: str, name: str) -> Any:
     """Look a name up in a module, including names that are imported only for type checkers."""
     if hasattr(import_module(module), name):

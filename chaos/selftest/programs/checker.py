@@ -24,7 +24,7 @@ PROMISES = {
     "steps": "a finished step is not repeated, and its writes are committed with its result",
     "messages": "no acknowledged message is lost, received twice or received out of order",
     "patches": "a run never starts both branches of a patch",
-    "warnings": "no replay reports changed arguments, even if it computes a duration anew",
+    "warnings": "no replay reports changed arguments, even if it recomputes a duration",
     "undo": "a finished step is undone once, last first, if and only if the run does not succeed",
     "doubts": "the effect of a step with an undo is undone or reported, and no report is false",
     "locks": "a body that asks for a cluster lock gets a UsageError",

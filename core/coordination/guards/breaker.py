@@ -8,6 +8,7 @@ import asyncio
 from traceback import format_exception_only
 from typing import Any, Final, Self
 
+from quorate.core.calls.caller import Resource, recorded
 from quorate.core.coordination.guard_and_barrier_rows import check_name, check_number
 from quorate.core.coordination.guards.circuit import AdmittedCall, Circuit, State
 from quorate.core.coordination.guards.guard_state import Options
@@ -56,6 +57,11 @@ class Breaker:
         self._on = on
         self._inside: dict[object, list[tuple[Circuit, AdmittedCall]]] = {}
 
+    @property
+    def _resource(self) -> Resource:
+        return Resource(f"breaker {self.name}", is_own=False)
+
+    @recorded
     async def state(self, *, timeout: float | None = None) -> State:
         """Read the breaker's state.
 

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Gener
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core.calls.background_calls import BackgroundWork, call_context, resend
+from quorate.core.calls.caller import read_refusal
 from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.system.fence import current_fence, fenced_by, unfenced
@@ -57,6 +58,8 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
     asyncio treats it as a coroutine, so a task can run it, and it runs only once. A call of a
     durable method starts a run, and can be both iterated and awaited.
     """
+
+    _may_start_run = False
 
     __slots__ = (
         "__weakref__",
@@ -197,13 +200,15 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         if self._started is None:
             stream = self._running
             if stream is None:
+                if not self._may_start_run:
+                    self._check_stream()
                 await self._follow_tells()
                 if work := idempotent_attempt():
                     await work.wait_stored()
                 stream = self._running = self._open()
             assert isinstance(stream, Stream)
             try:
-                return await stream.next()
+                return await self._next_item(stream)
             except RunStarted as started:
                 self._started = started.with_traceback(None)
                 self._running = None
@@ -211,6 +216,17 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         if self._pieces is None:
             self._pieces = calls.runs.known(self._started.run, options).pieces(after=self.cursor)
         return await wait_for_run(anext(self._pieces), self._started, options)
+
+    async def _next_item(self, stream: Stream) -> Any:
+        item = await stream.next()
+        self._check_stream()  # only an item shows that a method of an unknown class is not durable
+        return item
+
+    def _check_stream(self) -> None:
+        error = read_refusal("the stream of a method that is not durable")
+        if error is not None and "delivery" not in (self._to.options or ()):
+            self._args = None  # or it warns that it was never awaited
+            raise error
 
     def _open(self) -> Stream:
         calls, name, method, proxy_options = self._to

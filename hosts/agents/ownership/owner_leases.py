@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from quorate.consistency.guarantees.session import Session
+from quorate.core.calls.caller import unrecorded
 from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.coordination.leases import Lease, Leases
 from quorate.core.errors import OwnerDead, QuorateError, Timeout
@@ -83,7 +84,8 @@ class OwnerLeases(TaskOwner[GroupTransport]):
     async def link(self, agents: Any, name: str, session: Session, until: float) -> None:
         """Make the death of an agent that has started end its owner's block. See `run_link`."""
         with OutcomeTracker(may_be_applied=True):
-            page = await agents.list(prefix=name, limit=1)
+            with unrecorded():
+                page = await agents.list(prefix=name, limit=1)
             lease = await self.lease_of(session, until)
         if name not in (links := self._held[session].links):
             # An owner that is cut off cannot hear of the death that its expired lease causes.

@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Literal, Protocol, Unpack
 
+from quorate.core.calls.caller import check_read
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import OutcomeTracker, Retry
 from quorate.core.coordination.kv import KV
@@ -96,6 +97,7 @@ class Members(PublicApi):
         Returns:
             The members that this host knows, sorted by ID.
         """
+        check_read("members.list()")
         return list(self._runtime.configuration.members)
 
     def get(self, host_id: str) -> Member | None:
@@ -107,6 +109,7 @@ class Members(PublicApi):
         Returns:
             The member, or None if this host knows no such member.
         """
+        check_read("members.get()")
         return self._runtime.configuration.get(host_id)
 
     async def add(

@@ -12,6 +12,7 @@ from typing import Any, Protocol
 
 from quorate.consistency.merkle import initiator
 from quorate.consistency.replica.states import joined
+from quorate.core.calls.caller import check_read
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import Stopped
 from quorate.core.group.signals import Signal
@@ -142,6 +143,7 @@ class Partition(PublicApi):
         Yields:
             A "partitioned" or "healed" event for each change.
         """
+        check_read("partition.events()")
         seen = self._last_number() if after is None else after
         while True:
             for event in list(self._events):
@@ -182,6 +184,7 @@ class Partition(PublicApi):
         Raises:
             Stopped: The host stopped first.
         """
+        check_read("partition.wait_report()")
         while True:
             for report in self._reports:
                 if report.number == number and report.outcome != "running":

@@ -165,7 +165,12 @@ class Body:
         """Call this before `start`. A dry run has no group."""
         run = self._run
         self._plain_calls = BodyCalls(
-            self.calls, group, run.owner(self.id), run.retry_id, self._refuse_claim
+            self.calls,
+            group,
+            run.owner(self.id),
+            run.retry_id,
+            self._refuse_claim,
+            refuses_reads=run.refuses_reads,
         )
 
     def start(self, agent: object, around: AbstractContextManager[None]) -> asyncio.Future[Outcome]:

@@ -195,7 +195,7 @@ async def test_items_may_overtake_the_notice_that_their_call_was_forwarded(
 async def test_a_late_cancellation_leaves_the_next_reader_alone(harness, monkeypatch):
     writer, _ = await start(harness, "b")
     cancellations, deliver = hold_envelopes(monkeypatch, harness.hosts[1], wire.CANCEL)
-    count = 3 * RESUME_BYTES_MAX // 10_000  # so many that the turn is still running
+    count = 3 * RESUME_BYTES_MAX // 10_000  # enough to keep the turn running
     stream = writer.options(request_id="r-1").count(count, "x" * 10_000)
     await anext(stream)
     closing = asyncio.ensure_future(stream.aclose())

@@ -1,6 +1,7 @@
 """A body's reads of cluster state are recorded, so a replay sees what the first execution saw."""
 
 import asyncio
+import itertools
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
@@ -12,6 +13,7 @@ from quorate.core.version import COMMAND_VERSION_MIN
 from quorate.hosts.runs import body_calls, call_matcher
 from quorate.hosts.runs.body_calls import BodyCalls
 from quorate.hosts.runs.rows import steps_under
+from quorate.hosts.runs.steps import current_run
 from tests.async_tests import run_test
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import run_scenario
@@ -22,6 +24,7 @@ UNLOADED_S = 90
 """A run that has waited this long is replayed."""
 CODE = {}
 SEEN = []
+NUMBERS = itertools.count()
 
 
 @dataclass
@@ -36,6 +39,13 @@ class Shop(quorate.Agent):
         await self.state.put(f"key {value}", 1)
         await self.state.pn_counter("sold").increment()
         await self.state.events("log").append(value)
+
+    async def words(self):
+        yield "word"
+
+    @quorate.durable
+    async def echo(self, value) -> Total:
+        return Total(value)
 
     @quorate.durable
     async def order(self):
@@ -57,6 +67,12 @@ async def change(host, value):
     await host.topic("t").publish("s", value)
     await host.cache("c").invalidate("price")
     await host.cache("c").get_or_compute("price", lambda: value, ttl=10_000)
+    await host.agents.start(Shop, f"branch {value}", hints={"host": "a"})
+    await host.runs.get("echo").delete()
+    await (await host.runs.start(host.agents.get(Shop, "shop").echo(value), request_id="echo"))
+    await (await host.runs.start(host.agents.get(Shop, "shop").echo(0), request_id=f"e{value}"))
+    await host.runs.schedule(f"s{value}", host.agents.get(Shop, "shop").echo(0), every=86_400)
+    await host.cache("c").invalidate("total")
     await host.runs.set_retention(100_000 * value)
     await asyncio.create_task(host.lock("l", shared=True).acquire())
 
@@ -69,7 +85,26 @@ async def status_of(job):
     return (await job).status
 
 
+async def rows_of(listing):
+    return [row async for row in listing]
+
+
+def new_total() -> Total:
+    return Total(next(NUMBERS))
+
+
+async def run_ids(listing):
+    return [run.id for run in await listing]
+
+
 READS = {
+    "agents.list": lambda shop, _: shop.agents.list("branch *"),
+    "agents.find": lambda shop, _: rows_of(shop.agents.find("branch", limit=1)),
+    "runs.list": lambda _, host: run_ids(host.runs.list("e*")),
+    "runs.schedules": lambda _, host: host.runs.schedules(),
+    "another run": lambda _, host: host.runs.get("echo"),
+    "request": lambda _, host: host.request("kv.get", key="price"),
+    "cache.get_or_compute": lambda _, host: host.cache("c").get_or_compute("total", new_total),
     "state.get": lambda shop, _: shop.state.get("price"),
     "state.get with a type": lambda shop, _: shop.state.get("total", type=Total),
     "state.get of a missing key": lambda shop, _: shop.state.get("key 2", default=Total(0)),
@@ -102,6 +137,9 @@ READS = {
     "runs.retention": lambda _, host: host.runs.retention(),
 }
 UNCHANGED = {
+    "health": lambda _, host: host.health(),
+    "ok_to_stop": lambda _, host: host.ok_to_stop("a"),
+    "breaker.state": lambda _, host: host.breaker("b").state(),
     "empty log": lambda _, host: host.store("s").events("empty").rebuild(add, 0),
     "election.leader": lambda _, host: host.election("e").leader(),
     "election.holders": lambda _, host: host.election("e").holders(),
@@ -140,6 +178,7 @@ async def outcome(read, shop, host):
         return type(error), str(error)
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [1, 3, 5])
 async def test_a_replay_gets_the_first_result_of_every_read(count):
     async def read_all(shop, host):
@@ -167,6 +206,7 @@ async def test_a_replay_gets_the_first_result_of_every_read(count):
     for replay in replays:
         assert [name for name in first if repr(replay[name]) != repr(first[name])] == [], "changed"
     assert [name for name in READS if fresh[name] == first[name]] == []
+    assert type(replays[0]["cache.get_or_compute"]) is Total
     assert first["state log"] == first["strong log"] == first["weak log"] == 1
 
 
@@ -184,14 +224,30 @@ async def test_the_reads_of_quorate_and_of_steps_leave_no_row():
         await host.store("s").delete("missing")
         await host.limit("limit", 10, per=1).take()
         await host.barrier("barrier", 1).wait()
-        await host.cache("c").get_or_compute("key", lambda: 1)
         await (await shop.agents.start(Shop, "other")).set(1)
         await shop.agents.stop("other")
-        await anext(host.store("s").events("log").watch(after=0))
 
     async with cluster_of(1) as (_, host):
         await (await start(host, body))
         assert recorded_reads(host) == []
+
+
+async def test_a_wait_for_another_run_times_out_in_each_replay_and_lets_the_agent_move():
+    async def body(shop, host):
+        if current_run.get().id == "other":
+            return await quorate.receive("go")
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(host.runs.get("other"), 1)
+        return await host.runs.get("other")
+
+    async with cluster_of(3) as (_, host):
+        CODE["body"] = body
+        other = await host.runs.start(host.agents.get(Shop, "shop").order(), request_id="other")
+        run = await start(host, body)
+        await pause(5)
+        await host.agents.move("shop", "a", timeout=3)
+        await other.send("go", 7)
+        assert await run == 7
 
 
 # --- retry ----------------------------------------------------------------------------------------
