@@ -9,7 +9,6 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import run
-from quorate.hosts.runs import run_handle_service
 from quorate.hosts.runs.steps import current_run
 from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.scripted import EFFECTS, do, fail, real_io, stage, step, take_back
@@ -17,10 +16,9 @@ from tests.hosts.runs.scripted import EFFECTS, do, fail, real_io, stage, step, t
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(autouse=True)
-def without_refusal(monkeypatch):
-    """These bodies use steps to show their clean-up, and a named step would repeat all of it."""
-    monkeypatch.setattr(run_handle_service, "retry_refusal", lambda *_: "")
+def clean_up(seconds=0.1):
+    """Record that the body has gone on. A step would make the run refuse a bare `retry()`."""
+    return quorate.sleep(seconds)
 
 
 def fails_once(name, seconds=0.0):
@@ -53,15 +51,22 @@ def with_factory(factory, body):
     return main
 
 
-async def retried(body, times=1):
-    """Let the body fail, retry it, and return the effects of the retries."""
+async def retried(body, times=1, *, from_step=""):
+    """Let the body fail, retry it, and return the effects of the retries.
+
+    With `from_step`, a bare retry must be refused.
+    """
     EFFECTS.clear()
     async with stage(1) as one:
         await one.start(body, wait_s=10)
         before = len(EFFECTS)
         for _ in range(times):
             assert one.run.status == "failed"
-            await one.run.retry()
+            if from_step:
+                with pytest.raises(quorate.Refused, match="while it handled its failure"):
+                    await one.run.retry()
+                assert (one.run.status, EFFECTS[before:]) == ("failed", [])
+            await one.run.retry(from_step)
             await pause(10)
         await one.run
         return EFFECTS[before:]
@@ -83,7 +88,7 @@ async def test_a_failure_that_another_task_collected_during_the_cleanup_stays():
         try:
             await fails_once("ship")
         except ConnectionError:
-            await step("apologise", 3)
+            await clean_up(3)
             raise
 
     async def notify():
@@ -104,8 +109,8 @@ async def test_one_retry_repeats_all_failures_of_a_gather_unless_it_collected_th
                 if error:
                     raise error
         except ConnectionError:
-            await step("apologise", 3)
-            await step("log")
+            await clean_up(3)
+            await clean_up()
             raise
 
     assert await retried(with_factory(factory, body), 2 if collects else 1) == ["tea", "jam"]
@@ -176,12 +181,51 @@ async def test_a_timeout_around_real_io_does_not_take_the_result_of_a_later_slee
     assert await retried(body) == ["ship"]
 
 
+@pytest.mark.parametrize(
+    ("from_step", "effects"),
+    [("ship", ["mail", "ship", "log"]), ("pack", ["pack", "mail", "ship", "log"])],
+)
+async def test_after_a_step_of_the_cleanup_a_retry_repeats_all_tasks_from_the_named_step(
+    from_step, effects, factory
+):
+    async def ship():
+        try:
+            await fails_once("ship", 1)
+        except ConnectionError:
+            await step("apologise", 3)
+            raise
+
+    async def notify():
+        await asyncio.gather(fails_once("mail", 0 if EFFECTS[1:] else 2), return_exceptions=True)
+        await step("log", 1.5)
+
+    async def body(_):
+        await step("pack")
+        await asyncio.gather(ship(), notify())
+
+    assert await retried(with_factory(factory, body), from_step=from_step) == effects
+
+
+async def test_a_named_retry_repeats_a_background_failure_that_the_cleanup_caught():
+    async def body(_):
+        card = asyncio.ensure_future(fails_once("card", 2))
+        try:
+            await fails_once("ship", 1)
+        finally:
+            try:
+                await card
+            except ConnectionError:
+                await step("invoice")
+
+    assert await retried(body, from_step="ship") == ["ship", "card"]
+
+
 async def ship_or_clean_up():
     try:
         await fails_once("ship", 1)
     except ConnectionError:
-        await step("apologise", 3)
-        await step("log")
+        await clean_up(3)
+        await clean_up()
         raise
 
 
@@ -251,7 +295,7 @@ async def test_a_background_failure_that_the_cleanup_caught_stays(start, fails_a
             try:
                 await card
             except ConnectionError:
-                await step("invoice")
+                await clean_up()
 
     assert await retried(body) == ["ship"]
 
@@ -267,7 +311,7 @@ async def test_a_failure_that_the_cleanup_inspected_stays(collects, is_gathered,
         finally:
             await quorate.sleep(3)
             if await asyncio.gather(card, return_exceptions=True) if collects else card.exception():
-                await step("invoice")
+                await clean_up()
 
     # The `gather` raises the failure that stayed, so that only a second retry gets past it.
     effects = await retried(with_factory(factory, body), 2 if is_gathered else 1)
@@ -319,7 +363,7 @@ async def test_all_failures_of_a_gather_that_the_cleanup_caught_stay():
             try:
                 await payments
             except ConnectionError:
-                await step("invoice")
+                await clean_up()
 
     assert await retried(body) == ["ship"]
 
