@@ -107,6 +107,11 @@ async def interrupted_step_not_reported(*_: Any) -> None:
     """Nothing says that a cancelled step may have had an effect."""
 
 
+@_replaces(Body, "on_other_arguments", "other-arguments-ignored", "arguments")
+def other_arguments_ignored(*_: object) -> None:
+    """A replay gets a result that was recorded for other arguments."""
+
+
 @_replaces(Body, "_refuse_claim", "lock-not-refused", "locks")
 def lock_not_refused(*_: object) -> None:
     """A body takes a cluster lock."""
@@ -227,6 +232,12 @@ def warning_in_every_replay(_: Bug, body: Body, request: Any, row: Any) -> None:
 def clean_up_ignored(*_: Any) -> str:
     """`retry()` keeps steps that the run's own clean-up may have taken back."""
     return ""
+
+
+@_replaces(run_handle_service, "retry_writes", "named-step-ignored", "repeats")
+def named_step_ignored(writes: Bug, id_: str, run: Any, rows: Any, _: str, now_ms: int) -> Any:
+    """`retry(step)` repeats only what has failed."""
+    return writes(id_, run, rows, "", now_ms)
 
 
 @_replaces(RunExecution, "_end", "answer-lost", "outcome")

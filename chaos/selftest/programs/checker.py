@@ -25,6 +25,7 @@ PROMISES = {
     "messages": "no acknowledged message is lost, received twice or received out of order",
     "patches": "a run never starts both branches of a patch",
     "warnings": "no replay reports changed arguments, even if it recomputes a duration",
+    "arguments": "a replay with other arguments gets no result until an operator calls `retry()`",
     "undo": "a finished step is undone once, last first, if and only if the run does not succeed",
     "doubts": "the effect of a step with an undo is undone or reported, and no report is false",
     "locks": "a body that asks for a cluster lock gets a UsageError",
@@ -34,6 +35,7 @@ PROMISES = {
     "cancel": "a cancelled run ends as cancelled",
     "cleanup": "a cancelled run can do steps in `finally`",
     "retry": "`retry()` is refused if a step has handled the failure, and never without a handler",
+    "repeats": "`retry(step)` repeats that step and later ones, with new keys if it goes back",
     "timers": "a wait ends neither early nor much too late",
     "unchanged": "an unchanged program is never suspended and never gets StepsChanged",
     "outcome": "the outcome of a run is that of its body, which sees no unplanned error",
@@ -74,6 +76,7 @@ def check(history: History, faults: Sequence[Fault]) -> list[Violation]:
         ("doubts", _unreported_effects(history)),
         ("doubts", _false_reports(history, faults)),
         ("keys", _keys(history)),
+        ("repeats", _named_retries(history)),
         ("children", _children(history)),
         ("calls", _calls(history)),
         ("cancel", _cancellation(history, faults)),
@@ -177,7 +180,7 @@ def _patches(history: History) -> Iterator[str]:
 
 
 def _warnings(history: History) -> Iterator[str]:
-    if history.warnings:
+    if history.warnings and not history.changed_rounds:
         yield f"changed arguments were reported {history.warnings} times"
 
 
@@ -272,6 +275,8 @@ def _repeats(history: History) -> Iterator[str]:
         for one in by_step.get((result.round, result.label), ()):
             if one.tick <= result.tick or _cleans_up_again(one, result.era):
                 continue
+            if _may_repeat(history, result.token or result.label, result.era, one.era):
+                continue
             if result.token is None:
                 if one.era == result.era or _was_handled(history, result):
                     yield f"{one.token} began after the body had handled or seen the step's error"
@@ -280,6 +285,7 @@ def _repeats(history: History) -> Iterator[str]:
     for attempts in by_step.values():
         for one, later in combinations(attempts, 2):
             kept = any(one.token in end.listed and end.tick < later.tick for end in history.endings)
+            kept = kept and not _may_repeat(history, one.token, one.era, later.era)
             if kept and one.token not in undone and not _cleans_up_again(later, one.era):
                 yield f"{later.token} began after watch() had listed {one.token}"
             if one.returned and _same_stay(one, later):
@@ -291,6 +297,23 @@ def _repeats(history: History) -> Iterator[str]:
             following = (other for other in attempts if one.at <= other.at <= until)
             if sum(_same_stay(one, other) for other in following) > one.step.tries:
                 yield f"{one.step.label} had more than {one.step.tries} attempts on one host"
+
+
+def _may_repeat(history: History, result: str, era: int, later_era: int) -> bool:
+    """Whether a `retry(step)` between two eras has not kept a result, or a failed step's label."""
+    retries = history.named_retries
+    return any(era < retry.era <= later_era and result not in retry.kept for retry in retries)
+
+
+def _named_retries(history: History) -> Iterator[str]:
+    for retry in history.named_retries:
+        for result in history.results:
+            if result.era >= retry.era and result.token in retry.repeated:
+                yield f"after retry(step), the body got {result.token} again"
+        old_keys = {history.attempt_of(token).key for token in retry.repeated}
+        for attempt in history.attempts if retry.renews_keys else ():
+            if attempt.era >= retry.era and not attempt.undoes and attempt.key in old_keys:
+                yield f"retry(step) went back, but {attempt.token} reused the key {attempt.key!r}"
 
 
 def _was_handled(history: History, failure: Result) -> bool:
@@ -352,13 +375,20 @@ def _keys(history: History) -> Iterator[str]:
 
 def _calls(history: History) -> Iterator[str]:
     for entry, times in Counter(history.effects).items():
-        if times > 1:
+        # `retry(step)` starts a body's later runs again, and its other calls if it goes back.
+        step = history.steps.get(entry.rpartition("-call")[0])
+        retries = history.named_retries if step else ()
+        is_start = step is not None and step.body_call == "runs.start"
+        if times > 1 + sum(is_start or retry.goes_back for retry in retries):
             yield f"the call {entry!r} took effect {times} times"
 
 
 def _children(history: History) -> Iterator[str]:
     for (_, label), attempts in _by_step(history).items():
-        if attempts[0].step.child and len({one.key for one in attempts}) > 1:
+        if attempts[0].step.child and any(
+            one.key != later.key and not _may_repeat(history, one.token, one.era, later.era)
+            for one, later in pairwise(attempts)
+        ):
             yield f"{label} was started as more than one child run"
     for ending in history.endings:
         for id_, status in ending.children.items():

@@ -4,12 +4,14 @@ each ending. It uses the public API through any host that is up, and survives ev
 
 import asyncio
 import random
+import re
+from ast import literal_eval
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
 from quorate.chaos.selftest.programs.calls import Ledger
-from quorate.chaos.selftest.programs.history import LATE, Ending, History, Wait
+from quorate.chaos.selftest.programs.history import LATE, Ending, History, NamedRetry, Row, Wait
 from quorate.chaos.selftest.programs.interpreter import DRAIN_S, END, Runner
 from quorate.chaos.selftest.programs.syntax import ALWAYS, Sender
 from quorate.chaos.virtual.machine import Machine
@@ -21,7 +23,8 @@ AGAIN_S = 0.1
 CHECK_S = 0.5
 LATE_WITHIN_S = 0.02
 REPAIR_S = 30.0
-NEEDS_STEP = "while it handled its failure"
+NEEDS_STEP = re.compile(r"while it handled its failure.* retry\((.+)\)$")
+"""Finds the step from which a refusal advises to continue."""
 
 
 class Client:
@@ -46,6 +49,9 @@ class Client:
             self._ended = False
             helpers = [asyncio.create_task(self._send_all()), asyncio.create_task(self._cancel())]
             ending = await self._ending()
+            while ending.status not in ENDED and history.changed_rounds - history.accepted_rounds:
+                await self._accept_arguments()
+                ending = await self._ending()
             self._ended = True
             self._event.set()
             await asyncio.gather(*helpers)
@@ -56,36 +62,68 @@ class Client:
             await self._inspect(ending)
             if ending.status == "done" or history.era == self._program.retries:
                 return await self._read_effects()
-            if not await self._retry():
-                return await self._read_effects()
+            await self._retry(ending)
 
-    async def _retry(self) -> bool:
-        """Return whether the run was retried, or else needs a person to name a step."""
+    async def _accept_arguments(self) -> None:
+        """Let a run that is suspended for other arguments go on with its recorded results."""
+        history = self._history
+        history.accepted_rounds |= history.changed_rounds
+        request_id = f"accept-{max(history.accepted_rounds)}"
+        history.note("client: retry(), to accept the other arguments")
+        self.doing = "accepting other arguments"
+        await self._call(lambda host: host.runs.get(self._id).retry(request_id=request_id))
+
+    async def _retry(self, ending: Ending) -> None:
+        """Retry the run, from a step if a bare `retry()` is refused."""
         history = self._history
 
-        async def retry(host: Host) -> bool:
+        async def retry(step: str, host: Host) -> str:
             try:
-                await host.runs.get(self._id).retry(request_id=f"retry-{history.era}")
+                await host.runs.get(self._id).retry(step, request_id=f"retry-{history.era}")
             except Refused as error:
-                if NEEDS_STEP not in str(error):
+                if step or (advice := NEEDS_STEP.search(str(error))) is None:
                     raise
-                return False
-            return True
+                return literal_eval(advice[1])
+            return ""
 
         ends = [one for one in history.executions if one.era == history.era and one.outcome]
         has_cleaned_up = bool(ends) and all(one.has_cleaned_up for one in ends)
         history.era += 1
         history.note("client: retry()")
         self.doing = "calling retry()"
-        is_retried = await self._call(retry)
-        if not is_retried:
-            history.era -= 1
-            history.note("client: retry() was refused")
-        if is_retried and has_cleaned_up:
-            history.violated("retry", "retry() was accepted after a step had handled the failure")
-        elif not is_retried and not history.has_handlers:
+        advised = await self._call(partial(retry, ""))
+        if not advised:
+            if has_cleaned_up:
+                text = "retry() was accepted after a step had handled the failure"
+                history.violated("retry", text)
+            return
+        if not history.has_handlers:
             history.violated("retry", "retry() was refused, but the body has handled no exception")
-        return is_retried
+        step = self._choose_step(ending, advised)
+        history.note(f"client: retry() was refused, so retry({step!r})")
+        self.doing = f"calling retry({step!r})"
+        await self._call(partial(retry, step))
+
+    def _choose_step(self, ending: Ending, advised: str) -> str:
+        """Continue from the failure or go back to the first step, and record what must follow."""
+        history = self._history
+        steps = [row for row in ending.rows if row.name in history.steps and row.token]
+        named = failure = next((row for row in ending.rows if row.name == advised), None)
+        if failure and steps and steps[0].cursor < failure.cursor and self._program.seed % 2:
+            named = steps[0]
+        later = [row for row in steps if named and (row is named or row.cursor > named.cursor)]
+        earlier = [row for row in ending.rows if named and row.cursor < named.cursor]
+        goes_back = named is not failure
+        has_failed_step = ending.status == "failed" and failure is not None and not failure.token
+        retry = NamedRetry(
+            era=history.era,
+            repeated={row.token for row in later if row.token},
+            kept={part for row in earlier for part in (row.name, row.token) if part},
+            goes_back=goes_back,
+            renews_keys=goes_back and has_failed_step,
+        )
+        history.named_retries.append(retry)
+        return named.name if named else advised
 
     async def _call[T](self, request: Callable[[Host], Awaitable[T]]) -> T:
         """Make an idempotent request on a random host, and repeat it until it succeeds."""
@@ -262,8 +300,11 @@ class Client:
             ending.children = {id_: _status(host, id_) for id_ in history.children}
             run = host.runs.get(self._id)
             ending.warning, ending.not_undone = run.describe()["warning"] or "", run.not_undone()
-            steps = run.watch()
-            ending.listed = [one.value async for one in steps if isinstance(one.value, str)]
+            ending.rows = [
+                Row(step.cursor, step.step, step.value if isinstance(step.value, str) else None)
+                async for step in run.watch()
+            ]
+            ending.listed = [row.token for row in ending.rows if row.token is not None]
 
         seed, self.doing = self._program.seed, "reading the agent's state and watch()"
         await self._call(read)

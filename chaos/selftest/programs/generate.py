@@ -68,9 +68,12 @@ FEATURES: dict[str, float] = {
     "random-arguments": 0.15,
 }
 """Each feature, and the share of programs that may use it."""
-ADDED_FEATURES = ("clock-waits", "cluster-locks", "step-cancels", "finishing-steps")
+DRAWN_FEATURES = ("clock-waits", "cluster-locks", "step-cancels", "finishing-steps")
 """A separate generator draws these, so they do not change the rest of a seed's program."""
+CHANGED_ARGUMENTS = "changed-arguments"
+ADDED_FEATURES = (*DRAWN_FEATURES, CHANGED_ARGUMENTS)
 ADDED_SHARE = 0.35
+CHANGED_SHARE = 0.6
 PASSED_S = -0.5
 
 SHORT_S = (0.0, 0.01, 0.05, 0.05, 0.1, 0.1, 0.1, 0.2, 0.3)
@@ -85,7 +88,19 @@ BODY_CALLS = (*STEP_CALLS, "run.send")
 
 def generate(seed: int, without: Collection[str] = ()) -> Program:
     """Return the program of a seed. `without` names features to omit, or `calls`."""
-    return _Generator(seed, without).program()
+    program = _Generator(seed, without).program()
+    return program if CHANGED_ARGUMENTS in without else _with_changed_step(program)
+
+
+def _with_changed_step(program: Program) -> Program:
+    """Let some replays pass another argument. Cancellations and undos replay without that check."""
+    has_undo = any(isinstance(node, Step) and node.undo for node in walk(program.body))
+    steps = [node for node in program.body if isinstance(node, Step)]
+    labels = [step.label for step in steps if not (step.own or step.child)]
+    is_drawn = random.Random(f"arguments {program.seed}").random() < CHANGED_SHARE
+    if not (labels and is_drawn) or has_undo or program.cancel or program.retries:
+        return program
+    return replace(program, changed_step=labels[0])
 
 
 class _Generator:
@@ -101,7 +116,7 @@ class _Generator:
         self._call_rng = random.Random(f"calls {seed}")
         self._call_share = 0 if "calls" in without else self._call_rng.choice((0, 0, 0, 0.4))
         self._added_rng = random.Random(f"added {seed}")
-        added = {name for name in ADDED_FEATURES if self._added_rng.random() < ADDED_SHARE}
+        added = {name for name in DRAWN_FEATURES if self._added_rng.random() < ADDED_SHARE}
         self._features |= added.difference(without)
         self._numbers = count(1)
         self._room = rng.choice((4, 8, 12, 20))

@@ -103,6 +103,29 @@ class Wait:
     expired: bool = False
 
 
+class Row(NamedTuple):
+    """A step that `watch()` lists. Steps of one commit share a `cursor`."""
+
+    cursor: int
+    name: str
+    token: str | None
+
+
+@dataclass(slots=True)
+class NamedRetry:
+    """A `retry(step)`, which began `era`, and what the manual says that it repeats."""
+
+    era: int
+    repeated: set[str]
+    """The results that no later execution may get."""
+    kept: set[str]
+    """The names and the results of the steps that finished before the named one."""
+    goes_back: bool
+    """Whether the named step precedes the failure, which gives the calls new request IDs."""
+    renews_keys: bool
+    """Whether that is certain."""
+
+
 @dataclass(slots=True)
 class Ending:
     """How the run ended, according to the public API."""
@@ -116,6 +139,7 @@ class Ending:
     not_undone: Sequence[str] = ()
     listed: list[str] = field(default_factory=list)
     """The results that `watch()` lists."""
+    rows: list[Row] = field(default_factory=list)
     children: dict[str, str] = field(default_factory=dict)
     """The status of each child run."""
     written: list[str] = field(default_factory=list)
@@ -161,6 +185,11 @@ class History:
         """Whether the body has run an `except` or `finally` block for an exception."""
         self.warnings = 0
         """How often the log has reported changed arguments."""
+        self.changed_rounds: set[int] = set()
+        """The rounds in which a replay has passed another argument to `Program.changed_step`."""
+        self.accepted_rounds: set[int] = set()
+        """The rounds whose suspension the client has answered with `retry()`."""
+        self.named_retries: list[NamedRetry] = []
         self.endings: list[Ending] = []
         self.violations: list[Violation] = []
         """Those that are evident when they happen. The checker finds the others."""

@@ -3,7 +3,7 @@
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from datetime import timedelta
 from math import inf
 from typing import Any, ClassVar
@@ -160,14 +160,21 @@ class Interpreter(Recorder):
 
         undos = {"function": step_functions.undo, "closure": closure, "method": self._agent.unwrite}
         retry = quorate.Retry(step.tries, delay=step.pause_s, delay_max=step.pause_s)
-        with self._waiting(task, step.label, step.tries * (step.seconds + step.pause_s)):
+        argument: Any = timedelta(seconds=self._execution.number * step.random_argument)
+        is_changed = self._is_changed(step)
+        if step.label == self._history.program.changed_step:
+            argument = int(is_changed)
+        with (
+            self._waiting(task, step.label, step.tries * (step.seconds + step.pause_s)),
+            self._suspending() if is_changed else nullcontext(),
+        ):
             token = await quorate.step(
                 step.label,
                 self._agent.write if step.own else step_functions.work,
                 self._history.program.seed,
                 self._execution.round,
                 step.label,
-                timedelta(seconds=self._execution.number * step.random_argument),
+                argument,
                 retry=retry if step.tries > 1 else None,
                 timeout=step.timeout_s,
                 undo=undos.get(step.undo),

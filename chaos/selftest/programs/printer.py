@@ -55,6 +55,8 @@ def listing(program: Program) -> list[str]:
     if program.cancel is not None:
         wait, seconds = program.cancel
         lines.append(f"# It cancels the run {seconds:g} s after the body has begun wait {wait!r}.")
+    if program.changed_step:
+        lines.append(f"# A replay passes another argument to {program.changed_step!r}.")
     if program.retries:
         lines.append(f"# It calls retry() up to {program.retries} times.")
     return lines

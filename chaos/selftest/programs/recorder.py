@@ -83,6 +83,26 @@ class Recorder:
                 self._history.calls.add(self._history.attempt_of(token).key)
         return result
 
+    def _is_changed(self, step: Step) -> bool:
+        """Whether this is `Program.changed_step`, and an earlier execution has seen its result."""
+        site = self._site(step.label)
+        return step.label == self._history.program.changed_step and any(
+            result.token and (result.era, result.round, result.label) == site
+            for result in self._history.results
+        )
+
+    @contextmanager
+    def _suspending(self) -> Generator[None]:
+        """Surround a step with another argument. A suspension ends the execution there."""
+        history, execution = self._history, self._execution
+        history.changed_rounds.add(execution.round)
+        was_closed = execution.closed
+        execution.closed = True
+        yield
+        execution.closed = was_closed
+        if execution.round not in history.accepted_rounds:
+            history.violated("arguments", "a replay got the result of a step with other arguments")
+
     def _site(self, label: str) -> tuple[int, int, str]:
         return self._execution.era, self._execution.round, label
 

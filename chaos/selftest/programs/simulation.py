@@ -243,7 +243,8 @@ class _Simulation:
         if logged and (history := self._history_in(text)) is not None:
             history.note(f"log: {text}")
             history.warnings += "other arguments" in text
-            if "suspended" in text:
+            is_expected = history.changed_rounds and "other arguments" in text
+            if "suspended" in text and not is_expected:
                 history.violated("unchanged", text)
 
     def _assign_findings(self) -> None:
@@ -264,6 +265,8 @@ class _Simulation:
                 "messages": history.sent.total(),
                 "calls": len(history.effects),
                 "retries": history.era,
+                "suspensions": len(history.accepted_rounds),
+                "retries from a step": len(history.named_retries),
                 "continuations": max((round_ for _, round_ in rounds), default=0),
             }
         )

@@ -17,7 +17,9 @@ class PlannedError(Exception):
     """A failure that the program calls for."""
 
 
-async def work(seed: int, round_: int, label: str, _: timedelta, write: Write | None = None) -> str:
+async def work(
+    seed: int, round_: int, label: str, _: timedelta | int, write: Write | None = None
+) -> str:
     """Do a step. Return a token that no other attempt returns."""
     history = HISTORIES[seed]
     step = history.steps[label]

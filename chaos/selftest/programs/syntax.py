@@ -164,7 +164,8 @@ class Program:
     The body runs `rounds` times, joined by `continue_as_new`. `cancel` is `(n, seconds)`: the
     client cancels the run that long after the body has begun its n-th wait, or the step with
     the label n. `retries`: how often the client calls `retry()` on a run that failed or was
-    cancelled."""
+    cancelled. `changed_step` is the label of a step that gets another argument once it has
+    finished, so that a replay suspends the run."""
 
     seed: int
     body: Block
@@ -173,6 +174,7 @@ class Program:
     delay_s: float = 0.0
     cancel: tuple[int | str, float] | None = None
     retries: int = 0
+    changed_step: str = ""
 
 
 def walk(block: Block) -> Iterator[Node]:

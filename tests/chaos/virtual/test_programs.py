@@ -44,6 +44,8 @@ FIRST_SEEDS = {
     "unloaded-while-waiting-for-event": 30,
     "late-message-lost": 10,
     "continuation-never-starts": 60,
+    "named-step-ignored": 330,
+    "other-arguments-ignored": 440,
     "new-ask-id-at-each-replay": 110,
     "unanswered-put-not-repeated": 320,
 }
@@ -115,6 +117,8 @@ def test_the_injected_bug_is_found(plant, monkeypatch):
     without = frozenset(ADDED_FEATURES) if plant in LATER_MUTANTS else LATER_FEATURES
     if plant in CALM_MUTANTS:
         without = frozenset({"faults"})
+    elif plant == "other-arguments-ignored":  # it needs a replay, and so a fault
+        without = LATER_FEATURES.difference(ADDED_FEATURES)
     options = Options(without, plant, hosts=LATER_MUTANTS.get(plant, 1))
     promise = PROGRAM_MUTANTS[plant].promise
     first, batches = FIRST_SEEDS.get(plant, 0) // SMALL_BATCH, SEEDS_PER_MUTANT_MAX // SMALL_BATCH
@@ -143,7 +147,7 @@ def test_the_generator_uses_every_construct():
         *("as_completed(tasks", "Lock", "workers", "wait_for", "with timeout", "asyncio.sleep"),
         *("quorate.sleep", "receive(", "finally", "except Exception", "except CancelledError"),
         *("self.write", "undo=closure", "undo_fails", "Retry(", "real_io(", "delay="),
-        *("patched(", "continue_as_new", "cancels the run", "retry()"),
+        *("patched(", "continue_as_new", "cancels the run", "retry()", "another argument"),
         *("sleep(due_in(", "timeout=due_in(", "due_in(-", "host.lock", "on_cancel=", "wait 's"),
         *(f"then {kind}" for kind in BODY_CALLS),
         *(f"calls {kind}," for kind in STEP_CALLS),
