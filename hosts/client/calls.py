@@ -64,7 +64,8 @@ from quorate.hosts.agents.model.message import (
 )
 from quorate.hosts.agents.model.signatures import Signature, read_answer
 from quorate.hosts.client.connection import log
-from quorate.hosts.client.frames import PATIENT_OPTION
+from quorate.hosts.client.frames import PATIENT_OPTION, PassedTell
+from quorate.hosts.client.passed_tells import PassedTells
 from quorate.hosts.client.pending_call import PendingCall
 from quorate.hosts.client.start_options import StartOptions
 from quorate.hosts.client.transport import RemoteTransport
@@ -152,6 +153,7 @@ class RemoteCalls:
             lambda work: self._follow(link.spawn(work)),
             link.rng.getrandbits(62),
         )
+        self._passed = PassedTells(link)
         self._letter_numbers = count(link.rng.getrandbits(119))
         """They increase, because dead letters of the same millisecond are sorted by ID."""
         self._tell_bytes = self._unlogged_losses = 0
@@ -285,9 +287,11 @@ class RemoteCalls:
         exchange.made = on_accepted
         exchange.answer.add_done_callback(on_answer)
 
-    def _on_reported(self, tell: PendingTell, why_lost: str) -> None:
-        if why_lost:
-            self._lose(tell, OutcomeUnknown(why_lost))
+    def _on_reported(self, tell: PendingTell, report: str | PassedTell) -> None:
+        if isinstance(report, PassedTell):
+            self._passed.follow(report, partial(self._on_reported, tell))
+        elif report:
+            self._lose(tell, OutcomeUnknown(report))
         else:
             self._release(tell.size_bytes)
 

@@ -248,7 +248,9 @@ class ClusterLink:
             connection.notes.append(frame)
             self._to_send.set()
 
-    def await_report(self, call: PendingCall, on_end: Callable[[str], object]) -> None:
+    def await_report(
+        self, call: PendingCall, on_end: Callable[[str | frames.PassedTell], object]
+    ) -> None:
         """Follow the tell of a call that is being answered: see `Connection.tells`."""
         connection = self._sent_on[call.id]
         connection.tells[call.id] = on_end
@@ -466,7 +468,8 @@ class ClusterLink:
                 if (exchange := self._open.get(reply.id)) is not None:
                     exchange.on_reply(reply, connection.explain)
                 elif reply.kind == frames.TOLD:
-                    connection.end_tells(typed.read(unpack(reply.body), list[int], "ended tells"))
+                    reports = list[int | tuple[int, int]]
+                    connection.end_tells(typed.read(unpack(reply.body), reports, "ended tells"))
                 is_removed = reply.kind == frames.ERROR and isinstance(
                     unpack(reply.body), RemovedFromCluster
                 )

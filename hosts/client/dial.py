@@ -15,7 +15,7 @@ import os
 import socket
 import ssl
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack, suppress
 from functools import cache
 from pathlib import Path
@@ -152,9 +152,9 @@ class Connection:
         """Whether the host's group does not continue the history that this client has seen."""
         self.notes: deque[frames.Request] = deque()
         """Frames to send about calls that are open on this connection."""
-        self.tells: dict[int, Callable[[str], object]] = {}
+        self.tells: dict[int, Callable[[str | frames.PassedTell], object]] = {}
         """By call, for each tell that the host has accepted and not finished: the function that
-        gets "" when the tell has ended, or else why the connection was lost."""
+        gets "" when the tell has ended, a `PassedTell`, or else why the connection was lost."""
         self.tells_ended = asyncio.Event()
         self.peers: list[Address] | None = None
         """The other members, once this one has named them over a direct connection."""
@@ -226,11 +226,12 @@ class Connection:
                 self.leaving.set()
         return replies
 
-    def end_tells(self, ids: list[int], why_lost: str = "") -> None:
+    def end_tells(self, reports: Iterable[int | tuple[int, int]], why_lost: str = "") -> None:
         """Report the end of tells to their functions in `tells`."""
-        for id_ in ids:
+        for report in reports:
+            id_, number = (report, None) if isinstance(report, int) else report
             if (on_end := self.tells.pop(id_, None)) is not None:
-                on_end(why_lost)
+                on_end(why_lost if number is None else frames.PassedTell(self.host_id, number))
         if not self.tells:
             self.tells_ended.set()
 

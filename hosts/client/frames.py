@@ -8,7 +8,7 @@ client reopens a flow control window as it reads the items.
 import re
 from collections.abc import Callable, Sequence
 from functools import lru_cache
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
 from msgspec import Meta, Struct
@@ -52,7 +52,8 @@ ABOUT = 11
 `calls_max`, its `commands` version, and whether its group is `deliberate`. More keys may follow."""
 TOLD = 12
 """A notice with the numbers of calls whose tells the client can forget. It follows for each tell
-that was answered with True, which a client of the previous release never is."""
+that was answered with True, which a client of the previous release never is. A pair of a
+call's number and the host's number for its tell passes that tell on: see `PassedTell`."""
 PROPOSE: Final = "group.propose"
 UNTAGGED_CALLS: Final = (PROPOSE, "group.read")
 """The calls whose arguments are untagged (see `values.py`). So is the answer to a proposal."""
@@ -114,6 +115,15 @@ def write(batch: Sequence[Request] | Sequence[Reply]) -> bytes:
 def is_supported(release: str) -> bool:
     """Return whether an announced release is `PREVIOUS_RELEASE` or later."""
     return _numbers(release) >= _numbers(PREVIOUS_RELEASE)
+
+
+class PassedTell(NamedTuple):
+    """A tell that another host still had when the client's host stopped."""
+
+    origin: str
+    """The host that stopped."""
+    number: int
+    """That host's number for the tell."""
 
 
 @lru_cache(maxsize=16)

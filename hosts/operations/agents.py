@@ -48,6 +48,7 @@ CLIENT_HANDLERS = "agents"
 CLIENT_CALLS = (
     ClientCall("agents.older_dead_letters"),
     ClientCall("agents.tell", writes=True),
+    ClientCall("agents.tell_status"),
     ClientCall("agents.stream", writes=True),
     ClientCall("agents.keep_dead", writes=True),
     ClientCall("agents.keep_dead_tell", writes=True),

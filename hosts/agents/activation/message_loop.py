@@ -153,7 +153,7 @@ async def _handle_messages(activation: Activation) -> None:
     while activation.status not in OVER:  # a turn may have swallowed the cancellation
         if activation.has_unreported_stop:
             await _resolve_stop(activation)
-            if activation.stop_reason is not None and activation.status not in OVER:
+            if activation.stop_reason is not None and activation.alive:
                 host.on_stops_itself(activation, activation.stop_reason)
                 return
             continue

@@ -3,6 +3,7 @@
 Invariant: a tell is reported as missing only behind every other notice about it on the same link.
 """
 
+from collections.abc import Callable
 from itertools import batched
 from typing import TYPE_CHECKING, Final
 
@@ -30,6 +31,8 @@ class TellAcknowledger:
         self._dead_letters = parts.dead_letters
         self.unfinished: set[int] = set()
         """The tells that wait in a mailbox of this host, or are running."""
+        self.listeners: dict[Callable[[], object], None] = {}
+        """Called soon after tells have left `unfinished`."""
         self._unsent: list[int] = []
         self._recent: list[int] = []
         self._older: list[int] = []
@@ -50,12 +53,22 @@ class TellAcknowledger:
 
     def on_unhandled(self, target: str, tell: Message, why: str, cause: Cause) -> None:
         """See `TellObserver`. This host lists the dead letter only if the sender is unreachable."""
-        self.unfinished.discard(tell.id)
+        self.on_left(tell)
         self._envelopes.add(
             self._origin,
             [wire.UNHANDLED, tell.id, target, tell.method, writable(why[: wire.TEXT_CHARS_MAX])],
             lambda: self._dead_letters.add_lost(target, tell, why, cause),
         )
+
+    def on_left(self, tell: Message) -> None:
+        """Forget a tell that this host will not handle."""
+        self.unfinished.discard(tell.id)
+        if self.listeners:
+            self._call_soon(self._flush)
+
+    def ended_among(self, ids: list[int]) -> list[int]:
+        """Return those of these tells that have recently ended here."""
+        return sorted(set(ids).intersection([*self._older, *self._recent, *self._unsent]))
 
     def on_inquiry(self, ids: list[int]) -> None:
         """Repeat lost acknowledgements, and report the tells that this host does not know."""
@@ -63,7 +76,7 @@ class TellAcknowledger:
         absent = [id_ for id_ in ids if id_ not in self.unfinished]
         if not absent:
             return
-        ended = set(absent).intersection([*self._older, *self._recent])
+        ended = set(self.ended_among(absent))
         if ended:
             self._envelopes.add(self._origin, [wire.ENDED, sorted(ended)])
         if missing := [id_ for id_ in absent if id_ not in ended]:
@@ -74,6 +87,8 @@ class TellAcknowledger:
             self._envelopes.add(self._origin, [wire.ENDED, list(ids)])
         self._recent += self._unsent
         self._unsent.clear()
+        for listener in list(self.listeners):
+            listener()
         if len(self._recent) >= REMEMBERED_TELLS_MAX:
             self._forget_older()
 

@@ -28,6 +28,7 @@ from quorate.hosts.agents.messaging.acknowledgements import TellAcknowledger
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.envelope_batcher import unpacked
 from quorate.hosts.agents.messaging.forwarding import ForwardingEntry, ForwardingTable
+from quorate.hosts.agents.messaging.orphaned_tells import OrphanedTells
 from quorate.hosts.agents.model import envelope as wire
 from quorate.hosts.agents.model.envelope import MessageEnvelope, unpack_message
 from quorate.hosts.agents.model.message import Message, Sender
@@ -97,6 +98,7 @@ class Inbox:
         self._is_moving = is_moving
         self._clock = context.group.clock.monotonic
         self._peers: dict[str, Peer] = {}
+        self.orphans = OrphanedTells(context, self._acknowledger_of)
         self.forwards = ForwardingTable()
         self._flushes: dict[str, list[wire.Envelope]] = {}
         """Flushes that wait until a moving agent has left or its move is abandoned."""
@@ -281,6 +283,9 @@ class Inbox:
             self._peers[host] = Peer(self, host, TellAcknowledger(self._context, self._parts, host))
         return self._peers[host]
 
+    def _acknowledger_of(self, host: str) -> TellAcknowledger | None:
+        return self._peers[host].tells if host in self._peers else None
+
     def _message(self, origin: str, envelope: MessageEnvelope, hops: int) -> Message:
         """Build the message of an envelope. Its deadline counts from now."""
         peer = self._peers.get(origin) or self._peer(origin)
@@ -369,7 +374,7 @@ class Inbox:
     def _envelope(self, name: str, epoch: int, message: Message) -> MessageEnvelope:
         """Rebuild the envelope of a message that came from another host, and is leaving again."""
         assert message.sender is not None and message.origin is not None
-        self._peer(message.origin.host).tells.unfinished.discard(message.id)
+        self._peer(message.origin.host).tells.on_left(message)
         assert not message.ended  # only an unhandled message is returned or forwarded
         return unpack_message(wire.of_message(message, message.sender, name, epoch, self._clock()))
 

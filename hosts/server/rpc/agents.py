@@ -20,7 +20,7 @@ from quorate.hosts.agents.messaging.dead_letters import RetryableLetter, find_le
 from quorate.hosts.agents.messaging.options import CHECKS
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.agents.model.durable_message import WHY_CHARS_MAX, DurableMessage
-from quorate.hosts.agents.model.envelope import DISCONNECTED, READER_LEFT, decode_call
+from quorate.hosts.agents.model.envelope import DISCONNECTED, IDS_MAX, READER_LEFT, decode_call
 from quorate.hosts.agents.model.former_names import is_script_alias
 from quorate.hosts.agents.model.generators import STREAM
 from quorate.hosts.agents.model.message import (
@@ -144,6 +144,11 @@ async def tell(call: Call, message: Message) -> bool:
     if sent is None or not keeps_tells(call.client.release):
         return False
     return call.connection.tells.follow(call.request.id, sent)
+
+
+async def tell_status(call: Call, origin: str, ids: list[int]) -> tuple[list[int], list[int]]:
+    """Return which tells of a stopped host have ended, and which another host still has."""
+    return await call.host.runtime.agents.parts.inbox.orphans.status(origin, ids[:IDS_MAX])
 
 
 async def keep_dead(

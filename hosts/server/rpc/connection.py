@@ -169,7 +169,7 @@ class CallHandler:
         self._tell_addresses(other_addresses(self.host))
         self.send(frames.LEAVING, NOTICE, float(grace_s))
         await asyncio.gather(asyncio.sleep(LEAVE_S), self.tells.wait(grace_s))
-        await self.tells.finish()
+        await self.tells.finish()  # the client may have sent more
         for call in [call for call in self._open.values() if call.changes]:
             while not call.is_over:
                 await self._frame_taken.wait()

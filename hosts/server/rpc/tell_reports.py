@@ -1,6 +1,7 @@
 """Reports to a client which of its plain tells have ended, so that it can forget them.
 
-If the connection is lost first, the client makes dead letters of the others.
+If the connection is lost first, the client makes dead letters of the others. A host that stops
+passes the tells that other hosts have to the client, which follows them itself.
 """
 
 import asyncio
@@ -18,17 +19,20 @@ GRACE_RATIO: Final = 0.8
 """The share of the client's grace period for which it waits at most."""
 POLL_S: Final = 0.1
 
+Report = int | tuple[int, int]
+"""See `frames.TOLD`."""
+
 
 class TellReports:
     """The unfinished tells of one client's connection.
 
-    `report` sends the numbers of some calls. `is_stopping` tells whether the host is stopping, and
+    `report` sends the body of a `TOLD` frame. `is_stopping` tells whether the host is stopping, and
     `is_elsewhere` whether another host has a tell.
     """
 
     def __init__(
         self,
-        report: Callable[[list[int]], object],
+        report: Callable[[list[Report]], object],
         is_stopping: Callable[[], bool],
         is_elsewhere: Callable[[Message], bool],
     ) -> None:
@@ -37,7 +41,7 @@ class TellReports:
         self._is_elsewhere = is_elsewhere
         self._loop = asyncio.get_running_loop()
         self._unfinished: dict[int, Message] = {}
-        self._unreported: list[int] = []
+        self._unreported: list[Report] = []
 
     def follow(self, id_: int, tell: Message) -> bool:
         """Report the end of the tell that a call has sent, or return False if no report follows."""
@@ -62,15 +66,16 @@ class TellReports:
         self._unreported.clear()
 
     async def wait(self, grace_s: float) -> None:
-        """Wait for the tells while they make progress."""
+        """Wait for the tells while they make progress, and then `finish`."""
         until = self._loop.time() + GRACE_RATIO * grace_s
         while (count := len(self._unfinished)) and (left_s := until - self._loop.time()) > 0:
             await asyncio.sleep(min(PROGRESS_S, left_s))
             if len(self._unfinished) == count:
                 break
+        await self.finish()
 
     async def finish(self) -> None:
-        """Let the client forget each tell once it has ended or another host has it.
+        """Wait until each tell has ended, or another host has it and the client can follow it.
 
         Nothing has failed, so those must not become dead letters when the connection is closed. The
         others would vanish with this host. Only the client can still make dead letters of them.
@@ -78,7 +83,8 @@ class TellReports:
         while True:
             for id_, tell in list(self._unfinished.items()):
                 if self._is_elsewhere(tell):
-                    self._on_end(id_, None)
+                    del self._unfinished[id_]
+                    self._unreported.append((id_, tell.id))
             self._flush()
             if not self._unfinished:
                 return

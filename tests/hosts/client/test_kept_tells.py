@@ -10,7 +10,7 @@ import quorate.sync
 from quorate.hosts.agents.messaging.tell_queues import PendingTell
 from quorate.hosts.agents.model.durable_message import RETRY
 from quorate.hosts.agents.model.envelope import encode_call
-from quorate.hosts.client import dial
+from quorate.hosts.client import dial, passed_tells
 from quorate.hosts.server.rpc.connection import CALLS
 from tests.hosts.client.cluster_support import PATIENT, Line, hosts, scenario, signs, until
 
@@ -97,6 +97,33 @@ async def test_a_graceful_stop_of_the_clients_host_makes_no_dead_letter(ends_in_
             await until(lambda: not client.agents._calls._tell_bytes)
             assert started == ["handled", "slow", 0, 1, 2]
             assert await client.agents.dead_letters() == []
+
+
+@pytest.mark.parametrize("fate", ["dies", "moves"])
+@pytest.mark.heavy_if(lambda fate: fate == "moves")
+@scenario
+async def test_a_client_follows_the_tells_that_its_stopped_host_has_passed_on(fate):
+    async with events_on_last(5, client_grace_s=1, drain_timeout_s=60) as cluster:
+        cluster.hosts["d"].agents.register(Events)
+        await cluster.hosts["d"].agents.ready(60)
+        async with quorate.connect(cluster.hosts["a"].admin_address, **PATIENT) as client:
+            await tell_backlog(client)
+            await cluster.stop_host("a")
+            assert client.agents._calls._tell_bytes, "the client has forgotten its tells"
+            if fate == "dies":
+                with pytest.MonkeyPatch.context() as patch:
+                    patch.setattr(passed_tells, "MISSING_S", 0.3)
+                    await cluster.kill("e")
+                    await until(lambda: not client.agents._calls._tell_bytes)
+            else:
+                moving = asyncio.create_task(cluster.hosts["e"].agents.move("events", "d"))
+                await asyncio.wait([moving], timeout=0.5)
+                signs["go on"].set()
+                await moving
+                await until(lambda: not client.agents._calls._tell_bytes)
+            letters = [letter.args[0] for letter in await client.agents.dead_letters()]
+            assert letters == (["slow", 0, 1, 2] if fate == "dies" else [])
+            assert started[2:] == ([] if fate == "dies" else [0, 1, 2])
 
 
 @pytest.mark.parametrize("waits_in", ["router", "mailbox"])
