@@ -9,6 +9,7 @@ is therefore returned, because only its sender knows whether later ones have ove
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.core.errors import (
@@ -43,6 +44,8 @@ if TYPE_CHECKING:
 GIVEN_BACK_MAX_PAIRS: Final = 65_536
 FORWARD_S: Final = 60.0
 """How long after a move this host keeps forwarding the agent's messages."""
+BINDING_WAIT_S: Final = 5.0
+BINDING_POLL_S: Final = 0.005
 
 
 class Peer:
@@ -102,6 +105,9 @@ class Inbox:
         self.forwards = ForwardingTable()
         self._flushes: dict[str, list[wire.Envelope]] = {}
         """Flushes that wait until a moving agent has left or its move is abandoned."""
+        self._early: dict[tuple[str, str], list[tuple[MessageEnvelope, int]]] = {}
+        """(host, agent) -> the forwarded tells, with their hops, that have arrived before the
+        agent's binding, and cannot be returned because that host is gone."""
         self._given_back: dict[tuple[str, str], int] = {}
         """(host, agent) -> the number of the last message that was returned to that host.
 
@@ -177,7 +183,25 @@ class Inbox:
         if envelope.kind > wire.TELL:
             raise ValueError("a forwarded envelope is not an ask or a tell")
         self._envelopes.expect_link(origin)  # a host that has just started may lack that link
-        self._take(origin, envelope, hops)
+        name = envelope.target
+        is_orphan = envelope.kind != wire.ASK and not self._context.reaches(origin)
+        if (early := self._early.get((origin, name))) is not None:
+            early.append((envelope, hops))
+        elif is_orphan and self._group.machine.revision < envelope.epoch:
+            self._early[origin, name] = [(envelope, hops)]
+            self._take_early(origin, name, self._clock() + BINDING_WAIT_S)
+        else:
+            self._take(origin, envelope, hops)
+
+    def _take_early(self, origin: str, name: str, until: float) -> None:
+        """Take the messages of `_early` once this host knows of the move, or at `until`."""
+        first, _ = self._early[origin, name][0]
+        if self._group.machine.revision < first.epoch and self._clock() < until:
+            again = partial(self._take_early, origin, name, until)
+            self._group.scheduler.call_later(BINDING_POLL_S, again)
+            return
+        for envelope, hops in self._early.pop((origin, name)):
+            self._take(origin, envelope, hops)
 
     # --- accepting messages -----------------------------------------------------------------------
 

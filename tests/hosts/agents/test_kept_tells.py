@@ -334,6 +334,17 @@ def test_injected_bug_routine_operation_is_taken_for_a_fault(routine, bug, monke
         run_test(test_routine_operation_makes_no_dead_letter_and_no_repeat, size=3, routine=routine)
 
 
+async def test_a_move_keeps_the_tells_of_a_host_that_has_stopped():
+    async with events_on(5) as (cluster, _, events):
+        events.tell.note("running", 20)
+        events.tell.note("waiting")
+        await pause(1)
+        await cluster.stop_host("a")
+        await cluster.hosts["b"].agents.move("events", "c", timeout=60)
+        await pause(1)
+        assert started == ["running", "waiting"]
+
+
 async def test_an_inquiry_does_not_overtake_a_mailbox_that_is_forwarded_slowly(monkeypatch):
     forward = Inbox._on_forward
 
