@@ -30,7 +30,7 @@ from quorate.hosts.agents.messaging.invocation import To, checked_body
 from quorate.hosts.agents.messaging.options import RESEND_REFUSALS
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Named
 from quorate.hosts.agents.model.argument_checksum import checksum
-from quorate.hosts.agents.model.argument_digests import Content
+from quorate.hosts.agents.model.argument_digests import CallContent
 from quorate.hosts.agents.model.durable import PROBE
 from quorate.hosts.agents.model.envelope import UNDO_WAITS
 from quorate.hosts.agents.model.message import IMPLICIT, OWNER
@@ -204,7 +204,7 @@ class BodyCalls(RunAttempt):
         except UsageError:  # a function, or the parts of a transaction
             content = str(checksum(values))
         if verb == "extend":  # its other argument is a TTL, which a replay does not compare
-            content = Content.of(content, values[:1])
+            content = CallContent.of(content, values[:1])
         key = values[0] if values and verb != "append" and type(values[0]) is str else ""
         write = self._under_id(effect)
 

@@ -18,7 +18,7 @@ from quorate.core.errors import QuorateError, UsageError
 from quorate.core.machine.large_values import size_of
 from quorate.core.values.codec import without_details
 from quorate.core.values.typed.details import plain_value
-from quorate.hosts.agents.model.argument_digests import Content, differ, digests_in
+from quorate.hosts.agents.model.argument_digests import CallContent, differ, digests_in
 from quorate.hosts.agents.model.durable import fitting_id, is_proxy_method
 from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.runs.call_matcher import CallMatcher
@@ -98,13 +98,14 @@ def content_of(
 ) -> str:
     """Return the `Link.content` of a call with these options and encoded arguments.
 
-    `given` has the arguments before they were encoded. A `Content` as the only option has its own.
+    `given` has the arguments before they were encoded. A `CallContent` as the only option has its
+    own.
     """
     hashes = [blake2b(without_details(value)).hexdigest() for value in values]
     text = f"{recipient} {digest(f'{options} {hashes}'):015x}"
     if given is not None:
-        return Content.of(text, (*options, *given[0]), given[1])
-    return options[0].renamed(text) if options and isinstance(options[0], Content) else text
+        return CallContent.of(text, (*options, *given[0]), given[1])
+    return options[0].renamed(text) if options and isinstance(options[0], CallContent) else text
 
 
 def current_scope() -> StepScope | BodyScope | None:

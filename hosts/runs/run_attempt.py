@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.messaging.invocation import Invocation, To, checked_body
 from quorate.hosts.agents.messaging.proxy_types import Args, Named
-from quorate.hosts.agents.messaging.run_protocols import RunCaller
+from quorate.hosts.agents.messaging.run_protocols import RecordingCaller
 from quorate.hosts.agents.model.envelope import decode_call
 from quorate.hosts.agents.model.repeated_attempts import (
     IdempotentAttempt,
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.model.classes import Method
 
 
-class RunAttempt(IdempotentAttempt, RunCaller):
+class RunAttempt(IdempotentAttempt, RecordingCaller):
     """What a body and a step have in common."""
 
     def invoke(

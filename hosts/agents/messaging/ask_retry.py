@@ -25,7 +25,7 @@ from quorate.hosts.agents.activation.failed_turns import GUARANTEED, was_attempt
 from quorate.hosts.agents.messaging.cancellation import renewed
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Named, is_stoppable
-from quorate.hosts.agents.messaging.run_protocols import RunCaller
+from quorate.hosts.agents.messaging.run_protocols import RecordingCaller
 from quorate.hosts.agents.model.envelope import decode_call, encode_call
 from quorate.hosts.agents.model.message import IMPLICIT, OWNER, PATIENT, RETRY_ID, WAIT_S
 from quorate.hosts.agents.model.repeated_attempts import (
@@ -243,7 +243,7 @@ class AskRetries:
         is_guaranteed = options.get("delivery", "at_most_once") != "at_most_once"
         retry: Retry | None = options.get("retry") or (ALWAYS if is_guaranteed else None)
         run = current_caller.get()
-        run = run if isinstance(run, RunCaller) else None
+        run = run if isinstance(run, RecordingCaller) else None
         sent = run.ask_options(target, method, args, kwargs, options) if run else options
         if caller := idempotent_attempt(options):
             sent = caller.begin_ask(ask_of(target, method, sent), args, kwargs, sent)

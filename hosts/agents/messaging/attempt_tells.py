@@ -7,7 +7,7 @@ from functools import partial
 from quorate.core.calls.caller import Caller, note_error_handling
 from quorate.hosts.agents.messaging.invocation import To, checked_body
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Named
-from quorate.hosts.agents.messaging.run_protocols import RunCaller
+from quorate.hosts.agents.messaging.run_protocols import RecordingCaller
 from quorate.hosts.agents.model.envelope import decode_call
 from quorate.hosts.agents.model.message import OWNER, RECEIPT
 from quorate.hosts.agents.model.names import home_of
@@ -26,7 +26,9 @@ def tell_once(caller: Caller, to: To, args: Args, kwargs: Named, *, durable: boo
     if to.options and to.options.get("delivery"):
         recipient = tell_to(to.agent, to.method, to.options)
         to.calls.own_loop.call(partial(note_named_message, recipient))
-    if isinstance(caller, RunCaller) and caller.record_tell(to, args, kwargs, durable=durable):
+    if isinstance(caller, RecordingCaller) and caller.record_tell(
+        to, args, kwargs, durable=durable
+    ):
         return True
     work = idempotent_attempt(to.options)
     if work is None or work.leaves_to_turn() or home_of(to.agent) is not None:

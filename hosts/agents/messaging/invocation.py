@@ -13,7 +13,7 @@ from quorate.core.system.fence import current_fence, fenced_by, unfenced
 from quorate.hosts.agents.messaging.ask_retry import is_repeated, through_failovers, with_timeout
 from quorate.hosts.agents.messaging.deferred_tells import wait_for_deferred_tell
 from quorate.hosts.agents.messaging.proxy_types import Args, Named, ProxyTypeInfo, split_type_info
-from quorate.hosts.agents.messaging.run_protocols import RunCaller
+from quorate.hosts.agents.messaging.run_protocols import RecordingCaller
 from quorate.hosts.agents.messaging.streams import Stream
 from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.agents.model.generators import STREAM
@@ -131,7 +131,7 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
 
     async def _ask_in_attempt(self, work: IdempotentAttempt, args: Args) -> Any:
         _, name, method, options = to = self._to
-        if isinstance(work, RunCaller):
+        if isinstance(work, RecordingCaller):
             options, recorded = work.name_ask(to, args, self._kwargs)
             if recorded is not None:
                 return await recorded.result()

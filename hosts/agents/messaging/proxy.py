@@ -15,7 +15,7 @@ from quorate.hosts.agents.messaging.attempt_tells import tell_once
 from quorate.hosts.agents.messaging.invocation import Invocation, To, deadline_in, with_time_left
 from quorate.hosts.agents.messaging.options import RESEND_REFUSALS, with_options
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
-from quorate.hosts.agents.messaging.run_protocols import RunCaller
+from quorate.hosts.agents.messaging.run_protocols import RecordingCaller
 from quorate.hosts.agents.model.durable import PROXY_METHOD, manner_of
 from quorate.hosts.agents.model.message import DEGRADED
 from quorate.hosts.agents.model.turn import current_turn
@@ -145,7 +145,7 @@ class Asks(_Names):
         cls = self._cls
 
         def send(*args: Any, **kwargs: Any) -> Pending:
-            if isinstance(caller := current_caller.get(), RunCaller):
+            if isinstance(caller := current_caller.get(), RecordingCaller):
                 to = To(calls, name, method, options)
                 handle = caller.record_ask(to, args, kwargs, durable=_is_durable(to, cls))
                 if handle:
@@ -174,7 +174,7 @@ class AgentProxy(_Names):
 
         def either(*args: Any, **kwargs: Any) -> Invocation:
             caller = current_caller.get()
-            if isinstance(caller, RunCaller) and (known is None or known.durable is not None):
+            if isinstance(caller, RecordingCaller) and (known is None or known.durable is not None):
                 return caller.invoke(to, args, kwargs, known, detached=is_detached)
             return Invocation(to, args, kwargs)
 
@@ -182,7 +182,7 @@ class AgentProxy(_Names):
             calls, name, method, options = to
             turn = current_turn.get()
             if (caller := current_caller.get()) or call_context.get() or (turn and turn.recipients):
-                if isinstance(caller, RunCaller) and caller.awaits_in_step(options):
+                if isinstance(caller, RecordingCaller) and caller.awaits_in_step(options):
                     return await caller.invoke(to, args, kwargs, known, detached=False)
                 return await Invocation(to, args, kwargs)
             deadline = deadline_in(options) if options else None

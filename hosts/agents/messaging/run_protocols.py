@@ -14,7 +14,7 @@ class StartedRuns(Protocol):
     async def answer_of(self, started: RunStarted, options: dict[str, Any] | None) -> Any: ...
 
 
-class RunCaller(Caller):
+class RecordingCaller(Caller):
     """A body or a step, whose run records calls. `to` is a `To`, and the defaults record none."""
 
     __slots__ = ()

@@ -36,7 +36,7 @@ _SCALARS: Final = frozenset((str, int, bool, float, type(None)))
 _PRINTABLE: Final = (UUID, date, time, Decimal, PurePath)
 
 
-class Content(str):
+class CallContent(str):
     """The string that identifies a call, with the arguments from which it was made."""
 
     _given: tuple[tuple[Any, ...], Mapping[str, Any]]
@@ -60,7 +60,7 @@ class Content(str):
 
 def digests_in(content: str) -> Digests | None:
     """Return the digests of a call's arguments, if its content has them."""
-    return content.digests if isinstance(content, Content) else None
+    return content.digests if isinstance(content, CallContent) else None
 
 
 def digests_of(args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Digests:

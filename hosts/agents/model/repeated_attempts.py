@@ -25,7 +25,7 @@ from quorate.core.system.fence import unfenced
 from quorate.core.system.tasks import start_task
 from quorate.core.values import codec
 from quorate.core.values.value_checks import are_simple
-from quorate.hosts.agents.model.argument_digests import Content
+from quorate.hosts.agents.model.argument_digests import CallContent
 from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.agents.model.message import HAS_EFFECT, IMPLICIT, IS_REPEAT, OWNER
 from quorate.hosts.agents.model.turn import current_turn
@@ -98,9 +98,9 @@ class _Ask(Protocol):
 def arguments_digest(args: tuple[Any, ...], kwargs: Mapping[str, Any], method: str) -> str:
     """Return a text that equal arguments have in every process. Raises `UsageError`."""
     if not kwargs and are_simple(args):
-        return Content.of(repr(args), args)
+        return CallContent.of(repr(args), args)
     text = blake2b(codec.canonical(encode_call(args, dict(kwargs), method))).hexdigest()
-    return Content.of(text, args, kwargs)
+    return CallContent.of(text, args, kwargs)
 
 
 def idempotent_attempt(options: Mapping[str, Any] | None = None) -> IdempotentAttempt | None:
