@@ -36,13 +36,12 @@ from quorate.core.calls.retry import Retry
 from quorate.core.errors import Unreadable, UsageError
 from quorate.core.group import fingerprints
 from quorate.core.group.namespaces import named_resource
-from quorate.core.group.watch import as_type
 from quorate.core.machine.request_ids import DIGEST_BYTES, is_repeat
 from quorate.core.structures.dicts import totals
 from quorate.core.structures.type_guards import is_int
 from quorate.core.system.clock import countdown
 from quorate.core.telemetry import tracing
-from quorate.core.values import codec
+from quorate.core.values import codec, typed
 from quorate.core.values.typed import UNTYPED, check_type
 
 _READ = "EventLog.read"
@@ -105,7 +104,11 @@ class _TypedEvents[V = Any](AsyncGenerator[Event[V]]):
     async def asend(self, value: None) -> Event[V]:
         event = await anext(self._events)
         position = f"{event.log}/{event.strand}/{event.number}"
-        return event._replace(value=as_type(event.value, self._kind, position))
+        if isinstance(event.value, Unreadable):
+            raise event.value
+        return event._replace(
+            value=typed.read(event.value, self._kind, f"the value of {position!r}")
+        )
 
     async def athrow(self, *error: Any) -> Event[V]:
         return await self._events.athrow(*error)

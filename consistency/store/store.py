@@ -57,15 +57,20 @@ from quorate.core.calls.caller import (
 from quorate.core.calls.pagination import ALL_ROWS, Page, Pages, cut, following, too_long
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import Retry
+from quorate.core.coordination.read_modify_write import modified
 from quorate.core.errors import NoQuorum, NotFound, UsageError, WrongType
 from quorate.core.group.namespaces import named_resource
 from quorate.core.structures.type_guards import is_int
 from quorate.core.system.fence import fenced_by, write_in_flight
 from quorate.core.values import codec, typed
+from quorate.core.values.marks import has_enum
+from quorate.core.values.stored_values import encode_for_key, forget_unread, read_as, read_key
 from quorate.core.values.value_checks import check_text
 
 log = logging.getLogger("quorate.stores")
 
+UNCONVERTED: Any = object()
+"""The `type=` with which `get` returns a result of `codec.decode_with_bytes`."""
 LOCALLY: ReadOptions = {"level": "local"}
 Write = Callable[[Writes, UpdateRequest], Awaitable[Receipt]]
 
@@ -114,6 +119,7 @@ class Store[V = Any](PublicApi, TypedKeys):
     """
 
     _quorate_hidden = "read_crdt"
+    _kind: Any = None
 
     def __init__(
         self,
@@ -168,7 +174,7 @@ class Store[V = Any](PublicApi, TypedKeys):
         if acting_instance.get():
             refuse_if_replaced()
         check_key(key)
-        data = codec.encode_value(value)
+        data = encode_for_key(value, self._what, key)
         if self._usual and self._parts.agreed and (not options or OPTION_NAMES.issuperset(options)):
             level = options.get("consistency") or self._level
             timeout = options.get("timeout")
@@ -233,7 +239,8 @@ class Store[V = Any](PublicApi, TypedKeys):
 
         def write(writes: Writes, asked: UpdateRequest) -> Awaitable[Receipt]:
             asked = asked._replace(start_from=check_start_from(start_from), has_timeout=has_timeout)
-            return writes.update(key, fn, default, asked)
+            modify = partial(modified, fn, default, self._kind, self._describe(key))
+            return writes.update(key, modify, asked)
 
         return await self._write(check_key(key), options, write, lambda: "update")
 
@@ -252,6 +259,7 @@ class Store[V = Any](PublicApi, TypedKeys):
             Unavailable: The update was not acknowledged. The error's `outcome` says whether it may
                 have been applied.
         """
+        forget_unread(self._what, key)
         options = await self._ready(options)
         state = self._core.crdt(key)
         is_weak = (options.get("consistency") or self._defaults.level_for(options)) != "strong"
@@ -306,7 +314,7 @@ class Store[V = Any](PublicApi, TypedKeys):
             Unavailable: The update was not acknowledged. The error's `outcome` says whether it may
                 have been applied.
         """
-        data = codec.encode_value(value)
+        data = encode_for_key(value, self._what, key)
         if not is_int(version):
             raise UsageError(f"version= must be an int of 0 or more, not {version!r}")
         options: UpdateOptions = {
@@ -455,16 +463,8 @@ class Store[V = Any](PublicApi, TypedKeys):
             StaleReplica: No reachable host could satisfy the read level before the deadline.
             Unavailable: A `latest` or linearizable read could not reach a majority.
         """
-        if type is not None:
-            typed.check_type(type)
-            found = await self.get(key, default=typed.MISSING, **options)
-            if found is typed.MISSING:
-                return default
-            return typed.read(found, type, self._describe(key))
-        if (caller := current_caller.get()) is not None:
-            read = Read(self._resource, key, partial(self.get, key, default=default, **options))
-            if record := caller.read_key(read, default):
-                return await record
+        if type is not UNCONVERTED and (type is not None or current_caller.get() is not None):
+            return await self._get_as(key, type, default, options)
         if (
             (options == LOCALLY or (not options and self._level != "strong"))
             and self._parts.agreed
@@ -476,15 +476,15 @@ class Store[V = Any](PublicApi, TypedKeys):
                 if state is None and not self._replica.quarantine.rows:
                     return default
                 if isinstance(state, RegisterState) and len(state.entries) == 1:
-                    return self._shown(key, state.entries[0].value, default)
+                    return self._shown(key, state.entries[0].value, default, type)
             view = self._core.view(key)
         else:
             if options and self._parts.agreed and (entry := self._reads.at_once(key, options)):
-                return self._shown(key, entry.value, default)
+                return self._shown(key, entry.value, default, type)
             view = (await self._read(key, options)).view
         if view.conflict:
             raise siblings_error(self._core.what(key), view, self._defaults.siblings_max)
-        return self._shown(key, view.value, default)
+        return self._shown(key, view.value, default, type)
 
     @recorded
     async def get_entry(self, key: str, **options: Unpack[ReadOptions]) -> Entry[V]:
@@ -508,12 +508,12 @@ class Store[V = Any](PublicApi, TypedKeys):
         return Entry(
             key,
             view.exists,
-            None if view.value is None else codec.show_value(view.value, self._what, key),
+            None if view.value is None else self._entry_value(key, view.value),
             view.version,
             view.type,
             str(wanted_read(self._core, self._defaults, key, options, crdt=False).level),
             seen.degraded,
-            tuple(codec.show_value(value, self._what, key) for value in view.siblings),
+            tuple(self._entry_value(key, value) for value in view.siblings),
             seen.host,
         )
 
@@ -533,7 +533,7 @@ class Store[V = Any](PublicApi, TypedKeys):
             Unavailable: A `latest` or linearizable read could not reach a majority.
         """
         view = (await self._read(key, options)).view
-        return [codec.show_value(value, self._what, key) for value in view.siblings]
+        return [self._entry_value(key, value) for value in view.siblings]
 
     @recorded
     async def read_crdt(
@@ -543,7 +543,7 @@ class Store[V = Any](PublicApi, TypedKeys):
         view = (await self._read(key, options, crdt=True, among=among)).view
         if view.exists and view.type != kind:
             raise WrongType(f"{self._core.what(key)} is a {view.type}, not a {kind}")
-        return self._shown(key, view.value, None)
+        return self._shown(key, view.value, None, None)
 
     def keys(
         self,
@@ -712,8 +712,27 @@ class Store[V = Any](PublicApi, TypedKeys):
     def _describe(self, key: str) -> str:
         return f"store {self.name!r}, key {key!r:.60}"
 
-    def _shown(self, key: str, value: bytes | None, default: Any) -> Any:
-        return default if value is None else codec.read_value(value, self._what, key)
+    def _shown(self, key: str, value: bytes | None, default: Any, kind: Any) -> Any:
+        """Decode the result of a read whose `kind` is None or `UNCONVERTED`."""
+        if value is None:
+            return default
+        if kind is None and not has_enum(value):
+            return codec.read_value(value, self._what, key)
+        stored = codec.read_value(value, self._what, key, keeps_bytes=True)
+        return read_as(stored, kind, self._describe(key)) if kind is None else stored
+
+    def _entry_value(self, key: str, value: bytes) -> Any:
+        return codec.show_value(value, self._what, key, keeps_bytes=self._kind is not None)
+
+    async def _get_as(self, key: str, kind: Any, default: Any, options: Any) -> Any:
+        """Convert the value after the read, so that a replay of a run can name another type."""
+        typed.check_type(kind)
+        fetch = partial(self.get, key, type=UNCONVERTED, default=typed.MISSING, **options)
+        caller = current_caller.get()
+        record = caller and caller.read_key(Read(self._resource, key, fetch), typed.MISSING)
+        if (stored := await (record or fetch())) is typed.MISSING:
+            return default
+        return read_key(stored, kind, self._describe(key), self._what, key)
 
     async def _ready(self, options: Any) -> Any:
         """Confirm the store and the session. Return the options with the remaining timeout."""

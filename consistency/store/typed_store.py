@@ -3,14 +3,13 @@
 The type belongs to the handle and is not stored. Untyped stores pay nothing for this feature.
 """
 
-from collections.abc import Callable
 from typing import Any
 
 from quorate.consistency.store.receipts import Entry, Receipt
 from quorate.consistency.store.store import Store
-from quorate.core.coordination.read_modify_write import applied, updated
 from quorate.core.values import typed
-from quorate.core.values.typed.defaults import own_copy
+from quorate.core.values.stored_values import read_as
+from quorate.core.values.typed.details import plain_value
 
 
 class TypedStore(Store[Any]):
@@ -23,7 +22,7 @@ class TypedStore(Store[Any]):
         self.events = self._untyped.events  # event log rows do not have the store's type
 
     def _made(self, key: str, value: Any) -> Any:
-        return typed.read(value, self._kind, self._describe(key))
+        return read_as(value, self._kind, self._describe(key))
 
     def _checked(self, key: str, value: Any) -> Any:
         typed.check(value, self._kind, self._describe(key))
@@ -35,16 +34,6 @@ class TypedStore(Store[Any]):
     async def cas(self, key: str, value: Any, **options: Any) -> Receipt:
         return await super().cas(key, self._checked(key, value), **options)
 
-    async def update(
-        self, key: str, fn: Callable[[Any], Any], *, default: Any = None, **options: Any
-    ) -> Receipt:
-        def change(value: Any) -> Any:
-            if value is typed.MISSING:
-                return applied(fn, own_copy(default), self._kind, self._describe(key))
-            return updated(fn, value, self._kind, self._describe(key))
-
-        return await super().update(key, change, default=typed.MISSING, **options)
-
     async def get(self, key: str, **options: Any) -> Any:
         kind: type[Any] = typed.check_type(options.pop("type", None)) or self._kind
         return await self._untyped.get(key, type=kind, **options)
@@ -52,7 +41,7 @@ class TypedStore(Store[Any]):
     async def get_entry(self, key: str, **options: Any) -> Entry:
         entry = await super().get_entry(key, **options)
         if not entry.exists or entry.type != "register":
-            return entry
+            return entry._replace(value=plain_value(entry.value))
         siblings = tuple(self._made(key, one) for one in entry.siblings)
         return entry._replace(value=self._made(key, entry.value), siblings=siblings)
 

@@ -33,7 +33,7 @@ from quorate.consistency.store.rpc import StoreRpc, unpacked
 from quorate.consistency.store.strong_writes import StrongWrites
 from quorate.consistency.store.visible_state import siblings_error
 from quorate.consistency.strong_plane import StrongWrite, raise_refusal, thing_of
-from quorate.core.coordination.read_modify_write import modified
+from quorate.core.coordination.read_modify_write import Modify
 from quorate.core.errors import (
     NoLeader,
     NoQuorum,
@@ -184,7 +184,6 @@ class DirectWrites:
 
 Make = Callable[[Vector | None, int], Update]
 """Called with (deps, floor) to apply the update to this host's replica."""
-Function = Callable[[Any], Any]
 
 CUT_OFF = (NoQuorum, NoLeader, NotLeader, Partitioned, Timeout)
 """The errors of a strong update that could not reach the group and was not applied."""
@@ -236,21 +235,16 @@ class Writes:
             floor=max(floor, self._core.floor(key)),
         )
 
-    async def update(
-        self, key: str, function: Function, default: Any, wanted: UpdateRequest
-    ) -> Receipt:
-        """Read, apply `function` and write: atomically on this host, or cluster-wide if strong."""
-        locally = partial(self._update_locally, key, function, default)
+    async def update(self, key: str, modify: Modify, wanted: UpdateRequest) -> Receipt:
+        """Read, apply `modify` and write: atomically on this host, or cluster-wide if strong."""
+        locally = partial(self._update_locally, key, modify)
         if wanted.level == "strong":
-            change = partial(modified, function, default, None, self._core.what(key))
             return await self._strong(
-                key, wanted, partial(self._group.update, key, change), locally
+                key, wanted, partial(self._group.update, key, modify), locally
             )
         return await locally(wanted)
 
-    async def _update_locally(
-        self, key: str, function: Function, default: Any, wanted: UpdateRequest
-    ) -> Receipt:
+    async def _update_locally(self, key: str, modify: Modify, wanted: UpdateRequest) -> Receipt:
         core = self._core
         core.refuse_crdt(key, "update")
         self._refuse_strong_id(key, wanted)
@@ -275,8 +269,7 @@ class Writes:
         view = core.view(key)
         if view.conflict:
             raise siblings_error(core.what(key), view)
-        value = modified(function, default, None, core.what(key), view.value)
-        return await self.make_here(key, self._putting(key, value), wanted)
+        return await self.make_here(key, self._putting(key, modify(view.value)), wanted)
 
     # --- the strong level -------------------------------------------------------------------------
 

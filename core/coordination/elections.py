@@ -37,12 +37,10 @@ class Leader[V = Any](NamedTuple):
     """The number of other candidates that are waiting."""
 
 
-def leader_of(name: str, record: ElectionRecord | None, kind: Any = None) -> Leader:
+def leader_of(name: str, record: ElectionRecord | None, kind: Any = object) -> Leader:
     if record is None:
         return Leader(0, None, 0)
-    value = codec.show_value(record.value, "the leader of", name) if record.value else None
-    if value is not None and kind is not None:
-        value = as_type(value, kind, name)
+    value = as_type(record.value, kind, "the leader of", name) if record.value else None
     return Leader(record.term, value, len(record.candidates))
 
 
@@ -77,7 +75,7 @@ class Leadership(Claim):
         """
         if self.lost:
             raise LockLost(f"election {self.name!r}: not leading")
-        encoded = codec.encode_value(value)
+        encoded = codec.encode_value(value, marks_enums=True)
         command = commands.election_proclaim(self.name, self._token, encoded)
 
         async def attempt(left_s: float) -> None:
@@ -147,7 +145,7 @@ class Election:
                 with "quorate.shards/".
         """
         argument_checks.election(self.name)
-        encoded = b"" if value is None else codec.encode_value(value)
+        encoded = b"" if value is None else codec.encode_value(value, marks_enums=True)
         return Leadership(
             self._claims,
             self.name,

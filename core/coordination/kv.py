@@ -38,7 +38,7 @@ from quorate.core.coordination.kv_results import (
 )
 from quorate.core.coordination.lease_validity import Leased, lease_id
 from quorate.core.coordination.mirror import Followed, follow
-from quorate.core.coordination.read_modify_write import UpdateTarget, change, comparable, modified
+from quorate.core.coordination.read_modify_write import UpdateTarget, change, modified
 from quorate.core.coordination.ttl import check_ttl
 from quorate.core.errors import NotFound, UsageError, WrongType
 from quorate.core.group import large_values
@@ -58,6 +58,8 @@ from quorate.core.system.clock import countdown
 from quorate.core.system.fence import write_in_flight
 from quorate.core.telemetry.usage_warnings import check_untyped_read
 from quorate.core.values import codec, typed
+from quorate.core.values.marks import has_enum
+from quorate.core.values.stored_values import encode_for_key, forget_unread, read_key
 from quorate.core.values.typed import UNTYPED
 from quorate.core.values.typed.defaults import own_copy
 from quorate.core.values.value_checks import check_text
@@ -165,7 +167,7 @@ class KV:
             options |= {"request_id": request_id, "retry": retry}
             return await perform(Effect("put", self._resource, (key, value), options, self.put))
         check_text(key)
-        encoded = comparable(codec.encode_value(value))
+        encoded = encode_for_key(value, self._ns, key)
         size_bytes = len(encoded) + len(key)
         is_plain = (
             request_id is None and retry is None and ttl is None and not self._group.large.order
@@ -247,7 +249,7 @@ class KV:
             CompareFailed: The key does not have `version`.
             Unavailable: The cluster did not confirm the write. See the error's `outcome`.
         """
-        check_text(key)
+        forget_unread(self._ns, check_text(key))
         command = commands.delete(key, self._ns, version=-1 if version is None else version)
         with write_in_flight():
             index, term, answer = await self._write(
@@ -282,7 +284,7 @@ class KV:
         Raises:
             Unavailable: The cluster did not confirm a batch. Earlier batches remain deleted.
         """
-        check_text(prefix, "a prefix")
+        forget_unread(self._ns, check_text(prefix, "a prefix"), is_prefix=True)
         command = commands.delete_prefix(prefix, self._ns)
         deleted = step = 0
         with write_in_flight(), OutcomeTracker() as outcome:
@@ -350,8 +352,8 @@ class KV:
             if conditions[1]
             else dsl.value(key) == expected
         )
-        encoded = comparable(codec.encode_value(value))
-        operand = comparable(compare.operand)
+        encoded = encode_for_key(value, self._ns, key)
+        operand = compare.operand
         command = commands.compare_and_set(
             key,
             encoded,
@@ -435,11 +437,7 @@ class KV:
             Unavailable: The cluster did not confirm the write. See the error's `outcome`.
         """
         target = self._target(key, ttl)
-        kind = typed.check_type(type)
-
-        def modify(data: bytes | None) -> bytes:
-            return comparable(modified(fn, default, kind, f"key {key!r}", data))
-
+        modify = partial(modified, fn, default, typed.check_type(type), f"key {key!r}")
         done = await shared_updates.update(self._group, target, modify, timeout, request_id, retry)
         return Receipt(*done[:3])
 
@@ -578,7 +576,6 @@ class KV:
             Unavailable: The cluster did not confirm the transaction. See the error's `outcome`.
         """
         command, then, otherwise = dsl.transaction(self._ns, parts)
-        command = comparable(command)
         shape = None if request_id is None and retry is None else dsl.shape(command)
         index, term, answer = await self._write(
             None, command, dsl.size_bytes(command), timeout, request_id, retry, shape
@@ -634,7 +631,7 @@ class KV:
             The value, or a copy of `default`.
 
         Raises:
-            WrongType: The value does not match `type`.
+            WrongType: The value does not match `type`, or has an enum member that it does not name.
             UsageError: `default` is an enum member or a `Counter`, and the value would be returned
                 in its plain form.
             Unreadable: This host cannot decode the value.
@@ -644,10 +641,13 @@ class KV:
         row = await self._row(check_text(key), level, timeout)
         if row is None:
             return own_copy(default)
+        if type is not None or has_enum(row.value):
+            stored = codec.read_value(row.value, "key", key, keeps_bytes=True)
+            return read_key(stored, type, f"key {key!r}", self._ns, key)
         value = codec.read_value(row.value, "key", key)
-        if default is not None and type is None:
+        if default is not None:
             check_untyped_read(value, default, f"key {key!r}")
-        return value if type is None else typed.read(value, type, f"key {key!r}")
+        return value
 
     async def get_record(
         self, key: str, *, level: Level = "linearizable", timeout: float | None = None
@@ -739,10 +739,15 @@ class KV:
             return list(rows)
 
         rows = await read_listing(self, sorted(args[0]), fetch)
-        values = {row.key: codec.read_value(row.value, "key", row.key) for row in rows}
-        if type is UNTYPED:
-            return values
-        return {key: typed.read(value, type, f"key {key!r}") for key, value in values.items()}
+        if type is UNTYPED and not any(has_enum(row.value) for row in rows):
+            return {row.key: codec.read_value(row.value, "key", row.key) for row in rows}
+        values = {
+            row.key: codec.read_value(row.value, "key", row.key, keeps_bytes=True) for row in rows
+        }
+        return {
+            key: read_key(value, type, f"key {key!r}", self._ns, key)
+            for key, value in values.items()
+        }
 
     def range(
         self,
@@ -779,23 +784,35 @@ class KV:
             check_limit(limit, RANGE_KEYS_MAX)
             check_text(prefix, "a prefix")
             check_text(after)
-            return read_listing(self, (prefix, after, size, reverse), lambda: fetch(after, size))
-
-        async def fetch(after: str, size: int) -> Page[Record]:
-            query = Machine.kv_page_reverse if reverse else Machine.kv_page
-            args = (prefix, after, self._ns, size)
-            page = await self._group.read(level, timeout, query, *args)
-            rows, more, revision = page
-            if MARK in [row[1][:1] for row in rows]:
-                (listed, more, revision), loaded = await self._group.large.current(
-                    page, lambda page: large_values.fitting(page[0]), timeout, query, *args
-                )
-                rows, more = list(loaded), more or len(loaded) < len(listed)
-            records, last = records_of(rows), rows[-1].key if more else None
-            rows.clear()  # free them before the records are built, to avoid a garbage collection
-            return Page(records, last, revision + 1)
+            query = prefix, after, size, reverse
+            return read_listing(
+                self, query, partial(self._page, *query, level, timeout, records_of)
+            )
 
         return Pages(read, after, limit, "kv.range", is_snapshot=True)
+
+    async def _page[T](
+        self,
+        prefix: str,
+        after: str,
+        size: int,
+        reverse: bool,
+        level: Level,
+        timeout: float | None,
+        convert: Callable[[list[KvRecord]], Iterable[T]],
+    ) -> Page[T]:
+        query = Machine.kv_page_reverse if reverse else Machine.kv_page
+        args = (prefix, after, self._ns, size)
+        page = await self._group.read(level, timeout, query, *args)
+        rows, more, revision = page
+        if MARK in [row[1][:1] for row in rows]:
+            (listed, more, revision), loaded = await self._group.large.current(
+                page, lambda page: large_values.fitting(page[0]), timeout, query, *args
+            )
+            rows, more = list(loaded), more or len(loaded) < len(listed)
+        records, last = convert(rows), rows[-1].key if more else None
+        rows.clear()  # free them before the records are built, to avoid a garbage collection
+        return Page(records, last, revision + 1)
 
     def watch[V = Any](
         self,
@@ -840,8 +857,8 @@ class KV:
         """
         return await follow(
             self._group,
-            prefix,
-            lambda after, limit: self.range(prefix, after=after, limit=limit, timeout=timeout),
+            check_text(prefix, "a prefix"),
+            lambda at, size: self._page(prefix, at, size, False, "linearizable", timeout, list),
             lambda cursor: self.watch(prefix, after=cursor),
             typed.check_type(type),
         )

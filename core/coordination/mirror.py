@@ -14,7 +14,7 @@ from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Coroutine, ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
 from copy import copy, deepcopy
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from quorate.core.calls.caller import check_read, unrecorded
 from quorate.core.calls.pagination import Page
@@ -26,6 +26,7 @@ from quorate.core.errors import (
     Stopped,
     Unavailable,
     UsageError,
+    WrongType,
 )
 from quorate.core.group.large_values import Collected
 from quorate.core.group.signals import Signal
@@ -35,7 +36,7 @@ from quorate.core.group.watch import Watch, as_type
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.records import Event
 from quorate.core.system.tasks import time_limit
-from quorate.core.values.codec import decode_value, recode, show_value
+from quorate.core.values.codec import decode_value
 from quorate.core.values.typed.details import EncodedValue
 
 PAGE_KEYS: Final = 1000
@@ -44,7 +45,7 @@ CONFIRM_S: Final = 2.0
 """How often a host or client asks for the group's revision, which shows how old its copies are."""
 LAST_KEY: Final = "\U0010ffff"
 ReadPage = Callable[[str, int], Awaitable[Page[Any]]]
-"""Takes (after, limit). Each row is a tuple that begins with a key and its value."""
+"""Takes (after, limit). Each row is a tuple that begins with a key and its encoded value."""
 
 
 class _LatestRead:
@@ -171,7 +172,7 @@ class _Keeper:
     def _apply(self, events: list[Event]) -> None:
         # Conversion runs the program's validators, so it happens outside the lock.
         changes = [
-            (one, one.value and self._converted(one.key, show_value(one.value, "key", one.key)))
+            (one, one.value and self._converted(one.key, one.value))
             for one in events
             if one.revision >= self._page_cursors[bisect_left(self._page_ends, one.key)]
         ]
@@ -184,12 +185,12 @@ class _Keeper:
             self.changes += bool(changes)
         self.changed.notify()
 
-    def _converted(self, key: str, value: object) -> object:
-        if self.kind is None and isinstance(value, list | dict):
-            # Decoding it for each reader is much faster than `deepcopy`.
-            return EncodedValue(recode(cast(object, value)))
+    def _converted(self, key: str, data: bytes) -> object:
         try:
-            return value if self.kind is None else as_type(value, self.kind, key)
+            value = as_type(data, self.kind, "key", key)
+            if self.kind is None and type(value) in (list, tuple, dict):
+                return EncodedValue(data)  # decoding it for each reader is faster than `deepcopy`
+            return value
         except UsageError as error:  # for the readers of this key; the updates must go on
             return copy(error)  # without the traceback, which holds the whole page
 
@@ -275,11 +276,9 @@ class Followed[V = Any](Mapping[str, V]):
     def _own_copy(self, value: V) -> V:
         if isinstance(value, EncodedValue):
             return decode_value(value.data)
-        if self._keeper.kind is None:
-            return value
-        if isinstance(value, UsageError):
+        if isinstance(value, WrongType if self._keeper.kind is None else UsageError):
             raise copy(value)
-        return deepcopy(value)
+        return value if self._keeper.kind is None else deepcopy(value)
 
     def copy(self) -> dict[str, V]:
         """Take a snapshot of the mapping.

@@ -146,7 +146,9 @@ class Registry:
         seconds = self._group.seconds(timeout)
         if timeout is None:
             seconds += 2 * self._leases.session_ttl_s
-        unbound = Registration(name, 0, 0, codec.encode_value(value), _encode_meta(meta), 0)
+        unbound = Registration(
+            name, 0, 0, codec.encode_value(value, marks_enums=True), _encode_meta(meta), 0
+        )
         keeper = NameKeeper(self._group, self._leases, holder, self._own_leases, insists=True)
         keeper.add(unbound)
         if check is not None:
@@ -196,7 +198,7 @@ class Registry:
             LeaseExpired: The lease has ended.
             Unavailable: The cluster did not confirm the change. See the error's `outcome`.
         """
-        encoded, encoded_meta = codec.encode_value(value), _encode_meta(meta)
+        encoded, encoded_meta = codec.encode_value(value, marks_enums=True), _encode_meta(meta)
         commands.validate(commands.name_register(name, encoded, encoded_meta, 0, on_conflict))
         keeper, once = self._shared_keeper, self._group.once
         named = once.name(request_id, retry)
@@ -502,12 +504,18 @@ class Registry:
         Raises:
             Unavailable: The cluster did not answer in time.
         """
+
+        async def read(after: str, size: int) -> Page[tuple[str, bytes]]:
+            args = prefix, None, after, size
+            page = await self._group.read("linearizable", timeout, Machine.names_page, *args)
+            rows, more, revision = page
+            last = rows[-1].name if more else None
+            return Page(((row.name, row.value) for row in rows), last, revision + 1)
+
         return await follow(
             self._group,
-            prefix,
-            lambda after, limit: self.list(
-                prefix=prefix, after=after, limit=limit, level="linearizable", timeout=timeout
-            ),
+            check_text(prefix, "a part of a name"),
+            read,
             lambda cursor: self.watch(prefix, after=cursor),
             check_type(type),
             "registry.follow",

@@ -14,7 +14,6 @@ from typing import Any, NamedTuple
 
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import NotCommitted, UsageError
-from quorate.core.group import large_values
 from quorate.core.group.idempotency import key_of
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
@@ -26,6 +25,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import KvRecord
 from quorate.core.system.fence import unpinned
 from quorate.core.values import codec, typed
+from quorate.core.values.stored_values import read_for_update, with_unread
 from quorate.core.values.typed.defaults import own_copy
 
 CONFLICTS_MAX = 1000
@@ -163,38 +163,20 @@ async def change(
     )
 
 
-def comparable(part: Any) -> Any:
-    """Sort the dicts of the objects in large values, which the group compares by their hash.
-
-    `part` is an encoded value or a command.
-    """
-    kind: Any = part.__class__
-    if kind is bytes:
-        is_large = len(part) > large_values.INLINE_BYTES_MAX
-        return codec.without_details(part, keeps_zones=True) if is_large else part
-    if kind in (list, tuple) and codec.find_reordered(codec.dumps(part)):
-        return kind(comparable(item) for item in part)  # pyright: ignore[reportUnknownVariableType]
-    return part
-
-
 def modified(
     fn: Callable[[Any], Any], default: Any, kind: Any, what: str, data: bytes | None
 ) -> bytes:
-    """Apply a user's function to an encoded value, or to `default`, and encode its result."""
+    """Apply a user's function to an encoded value, or to `default`, and encode its result.
+
+    Fields that `kind` does not read are kept.
+    """
     if data is None:
-        return codec.encode_value(applied(fn, own_copy(default), kind, what))
-    return codec.encode_value(updated(fn, codec.read_value(data, what), kind, what))
-
-
-def updated(fn: Callable[[Any], Any], stored: Any, kind: Any, what: str) -> Any:
-    """Apply a user's function to a decoded value. Fields that `kind` does not read are kept."""
-    if kind is None:
-        return applied(fn, stored, None, what)
-    present, unread = typed.read_for_update(stored, kind, what)
+        present, unread = own_copy(default), None
+    else:
+        stored = codec.read_value(data, what, keeps_bytes=True)
+        present, unread = read_for_update(stored, kind, what)
     value = applied(fn, present, kind, what)
-    if unread is None:
-        return value
-    return unread.restore(value, codec.decode_value(codec.encode_value(value)))
+    return with_unread(codec.encode_value(value, marks_enums=True), value, unread)
 
 
 def applied(fn: Callable[[Any], Any], present: Any, kind: Any, what: str) -> Any:

@@ -293,7 +293,8 @@ def put(key: str, value: Any, *, ttl: float | None = None, lease: Leased | int =
         LeaseExpired: `lease` is already lost.
     """
     held = lease_id(lease)
-    return Put(key, codec.encode_value(value), held, 0 if ttl is None else check_ttl(ttl, held))
+    data = codec.encode_value(value, marks_enums=True)
+    return Put(key, data, held, 0 if ttl is None else check_ttl(ttl, held))
 
 
 def get(key: str) -> Get:

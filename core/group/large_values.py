@@ -229,9 +229,15 @@ class LargeValueTransfer:
         return stored, timeout and left()
 
     async def upload(
-        self, encoded: bytes, timeout: float | None = None, retry: Retry | int | None = None
+        self,
+        encoded: bytes,
+        timeout: float | None = None,
+        retry: Retry | int | None = None,
+        compared: bytes | None = None,
     ) -> bytes:
         """Upload a value, and return the reference to write with `commands.with_uploads`.
+
+        The reference has the size and the hash of `compared`, or else those of the value.
 
         Raises:
             LimitExceeded: The value has more than 32 MiB.
@@ -240,7 +246,8 @@ class LargeValueTransfer:
         _check_size(encoded)
         transport, left = self._transport, self.countdown(timeout)
         upload = transport.new_id().to_bytes(8) + transport.new_id().to_bytes(8)
-        count, digest = -(-len(encoded) // CHUNK_BYTES), sha256()
+        count = -(-len(encoded) // CHUNK_BYTES)
+        content = await _content(compared or encoded)
         unsent = enumerate(_chunks(encoded))
 
         async def send_all() -> None:
@@ -248,7 +255,6 @@ class LargeValueTransfer:
                 async with _slot(self._in_flight, left(), NotCommitted(TOO_LATE)):
                     if (following := next(unsent, None)) is None:
                         return
-                    digest.update(following[1])
                     send = partial(self._send, commands.put_chunk(upload, count, *following))
                     await transport.once.again(send, timeout=left(), retry=retry)
 
@@ -258,7 +264,7 @@ class LargeValueTransfer:
         finally:
             for sender in senders:
                 sender.cancel()
-        return reference_to(upload, count, len(encoded), digest.digest())
+        return reference_to(upload, count, *content)
 
     async def _send(self, command: Command, seconds: float) -> None:
         """Send one chunk. It can be repeated, and no reader sees it, so no outcome is unknown."""
@@ -297,7 +303,8 @@ class LargeValueTransfer:
             return b""
 
         async def upload(encoded: bytes) -> bytes:
-            references.append(await self.upload(encoded, timeout and left(), retry))
+            compared = codec.without_details(encoded, keeps_zones=True)
+            references.append(await self.upload(encoded, timeout and left(), retry, compared))
             return references[-1]
 
         async with self.in_order(ns, _keys_of(command), timeout, is_large) as left:
@@ -400,11 +407,16 @@ async def _operand(operator: str, encoded: bytes) -> bytes:
     if operator not in ("=", "!="):
         raise UsageError("a value of more than 1 MiB can only be compared with == or !=")
     _check_size(encoded)
+    return reference_to(b"", 0, *await _content(codec.without_details(encoded, keeps_zones=True)))
+
+
+async def _content(encoded: bytes) -> tuple[int, bytes]:
+    """Return the size and the hash by which the group compares a large value."""
     digest = sha256()
     for chunk in _chunks(encoded):
         digest.update(chunk)
         await asyncio.sleep(0)
-    return reference_to(b"", 0, len(encoded), digest.digest())
+    return len(encoded), digest.digest()
 
 
 async def _with_short_operands(command: Command) -> Command:

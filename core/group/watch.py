@@ -18,6 +18,8 @@ from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.watches import Space
 from quorate.core.values import codec, typed
+from quorate.core.values.marks import has_enum
+from quorate.core.values.stored_values import read_as
 from quorate.core.values.value_checks import check_text
 
 KeyEventKind = Literal["put", "delete"]
@@ -88,15 +90,20 @@ def first_revision(after: int | None, from_revision: int | None) -> int | None:
     return from_revision if after is None else after
 
 
-def as_type[V = Any](value: object, kind: type[V], key: str) -> V:
-    """Convert a result of `codec.show_value`. Raises `WrongType`, `Unreadable`."""
-    if isinstance(value, Unreadable):
-        raise value
-    return typed.read(value, kind, f"the value of {key!r}")
+def as_type(data: bytes, kind: Any, what: str, key: str) -> Any:
+    """Decode a watched value. Raises `WrongType`, and `Unreadable` if the watch names a type."""
+    if kind is object or (kind is None and not has_enum(data)):
+        return codec.show_value(data, what, key)
+    value = codec.show_value(data, what, key, keeps_bytes=True)
+    if not isinstance(value, Unreadable):
+        return read_as(value, kind, f"the value of {key!r}")
+    if kind is None:
+        return value
+    raise value
 
 
 def set_value_type[V = Any](watch: Watch, kind: TypeForm[V]) -> Watch[V]:
-    """Make a new watch convert its values, unless `kind` is None."""
+    """Make a new watch convert its values, as a program's `type=` asks."""
     watch._kind = typed.check_type(kind)  # pyright: ignore[reportPrivateUsage]
     return watch
 
@@ -146,7 +153,7 @@ class Watch[V = Any](PublicApi):
             raise UsageError(f"from_revision must be 0 or more, not {from_revision!r}")
         check_text(prefix, "a prefix")
         self._waiting: Subscription | None = None
-        self._kind: type[V] | None = None
+        self._kind: Any = object
         self._skip = len(space) + 1
         self._next = now + 1 if from_revision is None else from_revision
         self._page: list[records.Event] = []
@@ -232,9 +239,9 @@ class Watch[V = Any](PublicApi):
         )
 
     def _decoded(self, event: records.Event) -> Event[V]:
-        value = codec.show_value(event.value, event.kind, event.key) if event.value else None
-        if event.value and self._kind is not None:
-            value = as_type(value, self._kind, event.key)
+        value: Any = (
+            as_type(event.value, self._kind, event.kind, event.key) if event.value else None
+        )
         return Event(
             event.revision,
             cast("EventKind", event.kind[self._skip :]),

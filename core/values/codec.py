@@ -1,8 +1,8 @@
 """Encodes values as CBOR and decodes them. No other module imports cbor2.
 
-Untrusted bytes only ever decode to plain values: None, bool, int, float, str, bytes, list, dict,
-datetime, date, Decimal and UUID. Other CBOR tags are rejected, as are trailing bytes, truncated
-items, indefinite lengths, duplicate keys, deep nesting and huge integers.
+Untrusted bytes only ever decode to plain values: None, bool, int, float, str, bytes, list, tuple,
+dict, datetime, date, Decimal and UUID. Other CBOR tags are rejected, as are trailing bytes,
+truncated items, indefinite lengths, duplicate keys, deep nesting and huge integers.
 
 `dumps` and `loads` are for messages that quorate builds itself. `encode_value` and `decode_value`
 are for users' values, and every host can decode whatever `encode_value` accepts. A value is
@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime
 from decimal import Decimal
-from functools import lru_cache, partial
+from functools import partial
 from io import BytesIO
 from itertools import chain, pairwise
 from typing import Any, Final
@@ -24,7 +24,8 @@ import cbor2
 
 from quorate.core.errors import Unreadable, UsageError
 from quorate.core.system.clock import fresh_random
-from quorate.core.values.conversion import Conversion
+from quorate.core.values import marks
+from quorate.core.values.conversion import Conversion, differs_from_value, kinds_outside_objects
 from quorate.core.values.typed.details import (
     DecodedValue,
     EncodedValue,
@@ -167,15 +168,15 @@ def _why(error: BaseException) -> str:
 
 
 def encode_value(
-    value: object, *, depth_max: int = VALUE_DEPTH_MAX, keeps_unset: bool = False
+    value: object, *, depth_max: int = VALUE_DEPTH_MAX, marks_enums: bool = False
 ) -> bytes:
     """Encode a user's value.
 
     The supported types are None, bool, int (up to 4096 bits), float, str, bytes, bytearray (decoded
-    as bytes), list, tuple (decoded as a list), dict, datetime (naive, or with its zone),
-    date, Decimal and UUID. An instance of a subclass is decoded as the base type. Dataclasses, enum
-    members, sets and models are decoded as plain values (see `typed/`). `keeps_unset` also
-    records which fields of a model were not set.
+    as bytes), list, tuple, dict, datetime (naive, or with its zone), date, Decimal and UUID. An
+    instance of a subclass is decoded as the base type. Dataclasses, enum members, sets and models
+    are decoded as plain values (see `typed/`). `marks_enums` is for a value whose reader can name a
+    type: see `stored_values.py`.
 
     Compare two results only after `without_details`.
 
@@ -189,12 +190,20 @@ def encode_value(
             ((kind is str or kind is bytes) and len(value) <= ENCODED_BYTES_MAX)  # pyright: ignore[reportArgumentType]
             or (kind is int and -1 < value < 1 << 64)  # pyright: ignore[reportOperatorIssue]
             or kind in FIXED_SIZE
-            or fits(value, depth_max)
         ):
             return _cbor_dumps(value)
-        if isinstance(value, EncodedValue):
+        kinds: set[type] = set()
+        if fits(value, depth_max, converted=kinds):
+            if not kinds:
+                return _cbor_dumps(value)
+            data = marks.without_tuple_pairs(_cbor_dumps(marks.with_tuple_pairs(value)))
+        elif isinstance(value, EncodedValue):
             return value.data
-        return _encode_converted(value, depth_max, keeps_unset)
+        else:
+            data = _encode_converted(value, depth_max)
+            kinds = kinds_outside_objects(value) if marks_enums else kinds
+        has_enums = marks_enums and any(map(differs_from_value, kinds))
+        return marks.with_enum_mark(data) if has_enums else data
     except Malformed as error:
         raise UsageError(
             f"the value can be encoded but could not be decoded again: {error}"
@@ -206,12 +215,13 @@ def encode_value(
         raise UsageError(f"the value cannot be encoded: {error}") from error
 
 
-def _encode_converted(value: object, depth_max: int, keeps_unset: bool) -> bytes:
+def _encode_converted(value: object, depth_max: int) -> bytes:
     conversion = Conversion(value, depth_max)
     plain = conversion.convert(value, depth_max - 1)  # a member of an enum counts as a level
-    detailed = with_details(value, plain, keeps_unset) if conversion.may_have_details else plain
+    detailed = with_details(value, plain) if conversion.may_have_details else plain
     try:
-        data = _cbor_dumps(plain) if conversion.is_exact and detailed is plain else recode(detailed)
+        dump = _cbor_dumps if conversion.is_exact and detailed is plain else recode
+        data = _with_tuple_marks(dump, detailed) if conversion.may_have_tuples else dump(detailed)
         # Each item takes at least a byte.
         if (conversion.is_exact and len(data) <= VALUE_ITEMS_MAX) or fits(plain, depth_max - 1):
             return data
@@ -224,10 +234,22 @@ def _encode_converted(value: object, depth_max: int, keeps_unset: bool) -> bytes
     return data
 
 
+def _with_tuple_marks(dump: Callable[[Any], bytes], plain: object) -> bytes:
+    return marks.without_tuple_pairs(dump(marks.with_tuple_pairs(plain)))
+
+
+def amended(data: bytes, amend: Callable[[Any], object]) -> bytes:
+    """Decode a value, let a function change its plain form, and encode that with the same marks."""
+    plain = amend(_load_marked(data, marks.ANY_MARK))
+    check_value(plain)
+    result = _with_tuple_marks(recode, plain)
+    return marks.with_enum_mark(result) if marks.has_enum(data) else result
+
+
 def recode(value: object, *, is_canonical: bool = False) -> bytes:
     """Encode values that came from `decode_value`, without validating them again.
 
-    Raises `UsageError` if they cannot be encoded.
+    A tuple becomes a list. Raises `UsageError` if they cannot be encoded.
     """
     # With any custom encoder, cbor2 takes five times as long for every item.
     encoders = None if fits(value, READ_DEPTH_MAX) else _WITH_CARE
@@ -258,6 +280,8 @@ def decode_value(data: bytes | bytearray | memoryview) -> Any:
             return _cbor_loads(data)
         except cbor2.CBORError, ValueError:
             pass  # `loads` reports the error below
+    elif 0x9B in data and marks.TUPLE in bytes(data):  # the first test is much faster
+        return _load_marked(bytes(data), marks.TUPLES)
     try:
         return loads(data, depth_max=READ_DEPTH_MAX, semantic=_USUAL)
     except Malformed:
@@ -265,10 +289,13 @@ def decode_value(data: bytes | bytearray | memoryview) -> Any:
     return loads(data, depth_max=READ_DEPTH_MAX, semantic=_RARE)
 
 
-def read_value(data: bytes, kind: str, name: str = "") -> Any:
-    """Decode a stored value. Raises `Unreadable`, with `kind` and `name` in its message."""
+def read_value(data: bytes, kind: str, name: str = "", *, keeps_bytes: bool = False) -> Any:
+    """Decode a stored value. Raises `Unreadable`, with `kind` and `name` in its message.
+
+    With `keeps_bytes`, the result is that of `decode_with_bytes`.
+    """
     try:
-        return decode_value(data)
+        return decode_with_bytes(data) if keeps_bytes else decode_value(data)
     except Malformed as error:
         raise Unreadable(
             f"{f'{kind} {name!r}' if name else kind} cannot be read by this host: another version "
@@ -278,10 +305,10 @@ def read_value(data: bytes, kind: str, name: str = "") -> Any:
         ) from error
 
 
-def show_value(data: bytes, kind: str, name: str = "") -> Any:
+def show_value(data: bytes, kind: str, name: str = "", *, keeps_bytes: bool = False) -> Any:
     """Like `read_value`, but return the `Unreadable` error instead of raising it."""
     try:
-        return read_value(data, kind, name)
+        return read_value(data, kind, name, keeps_bytes=keeps_bytes)
     except Unreadable as error:
         return error
 
@@ -291,7 +318,10 @@ def show_values(encoded: Sequence[bytes], kind: str, names: Iterable[str]) -> li
     with suppress(Malformed):
         # The secret marker after each value shows that none has run into the next.
         pairs = _list(2 * len(encoded), (_END.join(encoded), _END))
-        items = loads(pairs, depth_max=READ_DEPTH_MAX + 1, semantic=_USUAL)
+        if marks.TUPLE in pairs:
+            items = _load_marked(pairs, marks.TUPLES)
+        else:
+            items = loads(pairs, depth_max=READ_DEPTH_MAX + 1, semantic=_USUAL)
         if items[1::2] == [_END_VALUE] * len(encoded):
             return items[::2]
     return [show_value(data, kind, name) for data, name in zip(encoded, names, strict=True)]
@@ -330,87 +360,67 @@ def _end_of_item(data: bytes, at: int) -> int:
 
 
 # --- details in which equal values differ ---------------------------------------------------------
-#
-# A mark is a length that is written in more bytes than it needs. Every CBOR decoder accepts that,
-# so the mark does not change the value. cbor2 itself never writes such a length.
-
-_UNSET: Final = b"\x7a\0\0"
-"""Starts the key of a field that was not set."""
-_REORDERED: Final = b"\xbb\0\0\0\0"
-"""Starts a map that is sorted in the form without details."""
-_MARK_TAG: Final = 6
-find_unset = re.compile(_UNSET).search
-find_reordered = re.compile(_REORDERED).search
 
 
 def _write_unset_key(encoder: cbor2.CBOREncoder, key: UnsetKey) -> None:
     name = key.encode()
-    encoder.write(_UNSET + len(name).to_bytes(2) + name)
-
-
-@lru_cache(maxsize=1024)
-def _read_unset_key(key: str, immutable: bool) -> UnsetKey:
-    return UnsetKey(key)
+    encoder.write(marks.UNSET + len(name).to_bytes(2) + name)
 
 
 def _write_reordered(encoder: cbor2.CBOREncoder, mapping: Reordered) -> None:
-    encoder.write(_REORDERED + len(mapping).to_bytes(4))
+    encoder.write(marks.REORDERED + len(mapping).to_bytes(4))
     for part in chain(*mapping.items()):
         encoder.encode(part)
 
 
-def _split_at(mark: bytes, data: bytes) -> list[bytes]:
-    """Split valid CBOR before each marked item. A string or a number can contain a mark's bytes."""
-    cuts = [0]
-    at = 0
-    last = data.rfind(mark)
-    while at <= last:
-        head = data[at]
-        if head == mark[0] and data.startswith(mark, at):
-            cuts.append(at)
-        size = head & 31
-        at += 1
-        if size >= 24:
-            width = 1 << (size & 3)
-            size = int.from_bytes(data[at : at + width])
-            at += width
-        if 0x40 <= head < 0x80:
-            at += size
-    return [data[start:end] for start, end in pairwise([*cuts, len(data)])]
+def _load_marked(
+    data: bytes, wanted: re.Pattern[bytes], convert: Callable[[Any], object] = marks.with_detail
+) -> Any:
+    """Decode a value, and pass each item with a wanted mark to `convert`. Raises `Malformed`."""
+    tagged, unread = marks.tag_matches(data, wanted)
 
+    def read(item: Any, immutable: bool) -> object:
+        nonlocal unread
+        unread -= 1
+        return convert(item)
 
-def _load_marked(pieces: list[bytes], read: Callable[[Any, bool], Any]) -> Any:
-    """Decode the result of `_split_at`. A tag before each marked item passes it to `read`."""
-    tagged = bytes([0xC0 + _MARK_TAG]).join(pieces)
-    return _cbor_loads(tagged, semantic_decoders=_RARE | {_MARK_TAG: read})
+    depth_max = 2 * READ_DEPTH_MAX + 2  # each tag takes a level
+    semantic = _RARE | {marks.TAG: read}
+    try:
+        value = loads(tagged, depth_max=depth_max, semantic=semantic)
+        if not unread:
+            return value
+    except Malformed:
+        pass
+    loads(data, depth_max=READ_DEPTH_MAX + 1, semantic=_RARE)
+    return loads(marks.tag_marks(data, wanted), depth_max=depth_max, semantic=semantic)
 
 
 def decode_with_bytes(data: bytes) -> Any:
-    """Like `decode_value`, but return a list or a dict as a `DecodedValue`."""
+    """Like `decode_value`, but return a value that can have marks as a `DecodedValue`."""
     plain = decode_value(data)
-    if find_unset(data) and len(pieces := _split_at(_UNSET, data)) > 1:
-        return DecodedValue(data, plain, partial(_load_marked, pieces, _read_unset_key))
-    return DecodedValue(data, plain, None) if type(plain) in (list, dict) else plain
+    if type(plain) in (list, dict, tuple):
+        has_unset = marks.UNSET_KEYS.search(data)
+        return DecodedValue(
+            data, plain, has_unset and partial(_load_marked, data, marks.UNSET_KEYS)
+        )
+    return DecodedValue(data, plain, None) if marks.has_enum(data) else plain
 
 
 def without_details(data: bytes, *, keeps_zones: bool = False) -> bytes:
     """Return the bytes that equal objects share, and that earlier releases wrote for them."""
-    if find_reordered(data) or find_unset(data):
+    has_marks = marks.TUPLE in data or marks.UNSET in data or marks.REORDERED in data
+    if has_marks or marks.has_enum(data):
         with suppress(Exception):  # it is not an encoded value
-            decode_value(data)
-            pieces = _split_at(_REORDERED, data)
-            data = recode(_load_marked(pieces, lambda items, _: dict(sorted(items.items()))))
-    return data if keeps_zones else _with_fixed_offsets(data)
-
-
-def _with_fixed_offsets(data: bytes) -> bytes:
-    """Return an encoded value without its named zones, and any other bytes as they are."""
-    if find_zone(data):
-        with suppress(Exception):  # it is not an encoded value
-            decode_value(data)
-            pieces = _split_at(_REORDERED, data)
-            return recode(without_zones(_load_marked(pieces, lambda items, _: Reordered(items))))
+            data = recode(_load_marked(data, marks.REORDERED_MAPS, _sorted_dict))
+    if not keeps_zones and find_zone(data):
+        with suppress(Exception):
+            return recode(without_zones(_load_marked(data, marks.REORDERED_MAPS)))
     return data
+
+
+def _sorted_dict(items: dict[Any, Any]) -> dict[Any, Any]:
+    return dict(sorted(items.items()))
 
 
 def decode_for_comparison(data: bytes) -> Any:
@@ -421,7 +431,7 @@ def decode_for_comparison(data: bytes) -> Any:
 
 def canonical(data: bytes) -> bytes:
     """Return the same bytes for two values that differ only in details or the order of dicts."""
-    if data[:1] >= b"\x80" or find_zone(data):
+    if data[:1] >= b"\x80" or find_zone(data) or marks.has_enum(data):
         with suppress(Exception):  # it is not an encoded value
             return recode(decode_for_comparison(data), is_canonical=True)
     return data
@@ -429,9 +439,8 @@ def canonical(data: bytes) -> bytes:
 
 def differ_only_in_order(first: bytes, second: bytes) -> bool:
     """Return whether two values are equal, if either has a reordered dict. Never raises."""
-    return bool(find_reordered(first) or find_reordered(second)) and (
-        canonical(first) == canonical(second)
-    )
+    has_reordered = marks.REORDERED in first or marks.REORDERED in second
+    return has_reordered and canonical(first) == canonical(second)
 
 
 # --- values that cbor2 does not round-trip --------------------------------------------------------

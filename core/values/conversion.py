@@ -1,5 +1,8 @@
 """Converts a user's value to its plain form in one walk."""
 
+from enum import Enum
+from functools import lru_cache
+from itertools import chain
 from typing import Any
 
 from quorate.core.errors import LimitExceeded, UsageError
@@ -9,6 +12,7 @@ from quorate.core.values.value_checks import SizeBudget, check_size, check_value
 
 _CONTAINER = object()
 _INEXACT = object()
+_CONTAINERS: Any = (list, tuple, set, frozenset, dict, frozendict)
 
 
 class Conversion:
@@ -28,6 +32,11 @@ class Conversion:
         self.is_exact = True
         """Whether the codec accepts the plain form, unless that has too many items."""
 
+    @property
+    def may_have_tuples(self) -> bool:
+        """Whether the plain form can contain a tuple."""
+        return self._budget.has_tuples or not self.is_exact
+
     def convert(self, part: Any, levels_left: int) -> Any:
         """Return the plain form of a part. Raises `UsageError`."""
         if self.is_plain:
@@ -42,7 +51,7 @@ class Conversion:
             return plain
         if part.__class__ is dict:
             return dict(zip(part, self.convert(list(part.values()), levels_left), strict=True))
-        return [self.convert(item, levels_left - 1) for item in part]
+        return part.__class__(self.convert(item, levels_left - 1) for item in part)
 
     def _exact_form(self, part: Any, levels_left: int) -> Any:
         """Return the plain form, `_CONTAINER` if the walk must descend, or `_INEXACT`."""
@@ -54,6 +63,7 @@ class Conversion:
         is_sequence = kind is list or kind is tuple
         column = part if is_sequence else [part]
         budget.spend(len(column))
+        budget.has_tuples |= kind is tuple
         if not column:
             return part
         first = column[0].__class__
@@ -79,3 +89,23 @@ class Conversion:
             raise
         except (TypeError, ValueError) as error:
             raise UsageError(f"the value cannot be stored or sent: {error}") from error
+
+
+def kinds_outside_objects(value: object) -> set[type]:
+    """Return the classes of a valid value's parts, without the fields of dataclasses and models."""
+    kinds: set[type] = set()
+    level: list[Any] = [value]
+    while level:
+        present = {*map(type, level)}
+        kinds |= present
+        nested = {kind for kind in present if issubclass(kind, _CONTAINERS)}
+        level = [part for part in level if type(part) in nested] if nested else []
+        mappings = (part.values() for part in level if issubclass(type(part), dict | frozendict))
+        level = [*chain.from_iterable(level), *chain.from_iterable(mappings)]
+    return kinds
+
+
+@lru_cache(maxsize=1024)
+def differs_from_value(kind: type) -> bool:
+    """Return whether a class is an enum whose members do not equal their values."""
+    return issubclass(kind, Enum) and not issubclass(kind, (str, int, float, bytes, tuple))

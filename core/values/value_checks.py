@@ -12,7 +12,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
 from gc import get_referents
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Final, cast
 from uuid import UUID  # tidy-ok: the type only, no id is made here
 
@@ -58,6 +58,8 @@ _BUILT_IN: Final = (str, bytes, int, float, list, tuple, dict, date, Decimal, UU
 _UNDECLARED: Final = frozenset((*_LEVELS, int, list, tuple, dict))
 _STRINGS: Final = (str, bytes, bytearray)
 _COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
+_SETS: Final = frozenset((set, frozenset))
+_CONVERTED: Final = _SETS | {frozendict}
 _PLAIN_INT_BITS: Final = 64
 _NO_LEVELS: Final = 1 << 10
 _MINUTE: Final = timedelta(minutes=1)
@@ -111,11 +113,13 @@ class SizeBudget:
     walk therefore spends for the parts of a container before it collects them.
     """
 
-    __slots__ = ("_items", "_size_bytes")
+    __slots__ = ("_items", "_size_bytes", "has_tuples")
 
     def __init__(self, visits_per_item: int = 1) -> None:
         self._items = visits_per_item * VALUE_ITEMS_MAX
         self._size_bytes = ENCODED_BYTES_MAX
+        self.has_tuples = False
+        """Whether the walk has met a tuple, which the codec must mark."""
 
     def spend(self, items: int, size_bytes: int = 0) -> bool:
         """Return True, or raise `LimitExceeded` if the budget is used up."""
@@ -134,15 +138,23 @@ class SizeBudget:
 
 
 def fits(
-    value: object, depth_max: int, budget: SizeBudget | None = None, *, any_zone: bool = False
+    value: object,
+    depth_max: int,
+    budget: SizeBudget | None = None,
+    *,
+    any_zone: bool = False,
+    converted: set[type] | None = None,
 ) -> bool:
     """Return True if the value is certainly valid and plain. Otherwise, call `check_value`.
 
     A `budget` is charged for a value that fits, and may raise `LimitExceeded`. A datetime that is
     naive or has a named zone fits only with `any_zone`, because cbor2 cannot encode it unaided.
+    With `converted`, sets, frozendicts and enum members fit too. It collects their classes, and
+    `tuple`.
     """
     columns: list[tuple[list[Any], int]] = [([value], depth_max)]
     items = size_bytes = 0
+    has_tuples = False
     for column, room in columns:  # it grows by the parts of each column
         if room < 0:
             return False
@@ -156,7 +168,22 @@ def fits(
             if kinds == {str}:
                 size_bytes += sum(map(len, column))
                 continue
+            if (
+                converted is not None
+                and len(kinds) == 1
+                and Enum in type(cast(object, column[0])).__mro__
+            ):
+                converted |= kinds
+                columns.append(([member._value_ for member in column], room - 1))
+                continue
+            if converted is not None and kinds <= _SETS:
+                converted |= kinds
+                if (items := items + sum(map(len, column))) > VALUE_ITEMS_MAX:
+                    return False
+                columns.append((list(chain.from_iterable(column)), room - 1))
+                continue
             if kinds <= {list, tuple} or kinds == {dict}:
+                has_tuples |= tuple in kinds
                 if items + (count := sum(map(len, column))) > VALUE_ITEMS_MAX:
                     return False
                 parts = get_referents(*column)  # without the keys, if they are all plain strings
@@ -176,6 +203,7 @@ def fits(
                 if (items := items + len(item)) > VALUE_ITEMS_MAX:
                     return False
                 below += item
+                has_tuples |= kind is tuple
             elif kind is dict:
                 if (items := items + len(item)) > VALUE_ITEMS_MAX:
                     return False
@@ -192,13 +220,29 @@ def fits(
             elif kind is datetime and room and (item.tzinfo is UTC or any_zone):
                 if item.tzinfo is not UTC and _has_fractional_offset(item):
                     return False
+            elif converted is not None and (kind in _CONVERTED or Enum in kind.__mro__):
+                converted.add(kind)
+                parts = _converted_parts(item)
+                if (items := items + len(parts)) > VALUE_ITEMS_MAX:
+                    return False
+                below += parts
             else:
                 size_bytes += _own_bytes(item)
                 if size_bytes > ENCODED_BYTES_MAX or not _fits_in_levels(item, room):
                     return False
         if below:
             columns.append((below, room - 1))
+    if has_tuples:
+        if converted is not None:
+            converted.add(tuple)
+        if budget is not None:
+            budget.has_tuples = True
     return size_bytes <= ENCODED_BYTES_MAX and (budget is None or budget.spend(items, size_bytes))
+
+
+def _converted_parts(item: Any) -> Any:
+    kind: Any = item.__class__
+    return item if kind in _SETS else [{**item} if kind is frozendict else item._value_]
 
 
 def _have_short_keys(dicts: list[Any]) -> bool:
@@ -251,7 +295,7 @@ def _all_parts(item: Any, budget: SizeBudget) -> Collection[object]:
     """Return the items of a container or an object, and charge for the keys that are strings."""
     if type(item) in _LEVELS or type(item) is int:
         return ()
-    if isinstance(item, dict):
+    if isinstance(item, dict | frozendict):
         mapping = cast("dict[object, object]", item)
         keys = [key for key in islice(mapping, VALUE_ITEMS_MAX) if type(key) is not str]
         budget.spend(0, sum(len(key) for key in mapping if type(key) is str))
@@ -313,6 +357,8 @@ def parts_of(item: object) -> list[tuple[str, object]] | None:
         return [(".value", item.value)]
     if isinstance(item, set | frozenset):
         return [("{...}", child) for child in cast("set[object]", item)]
+    if isinstance(item, frozendict):
+        return [("", dict(cast("dict[object, object]", item)))]
     kind = type(item)
     if is_dataclass(kind):
         names = [field.name for field in fields(kind) if hasattr(item, field.name)]
@@ -410,8 +456,8 @@ def _children(item: object, path: str) -> list[tuple[object, str]]:
     elif kind not in _LEVELS and not isinstance(item, bytes | bytearray | float):
         raise UsageError(
             f"{path} is a {kind.__module__}.{kind.__qualname__}, which is not supported: use "
-            "None, bool, int, float, str, bytes, list, dict, datetime, date, Decimal, UUID, a "
-            "dataclass, an enum or a set of these"
+            "None, bool, int, float, str, bytes, list, tuple, dict, datetime, date, Decimal, "
+            "UUID, a dataclass, an enum or a set of these"
         )
     return []
 

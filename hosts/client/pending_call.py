@@ -149,7 +149,7 @@ class PendingCall:
     def on_reply(self, reply: frames.Reply, explain: Explain) -> None:
         """Handle a reply frame. Raises `Malformed`."""
         if reply.kind == frames.ANSWER:
-            self._answer(unpack(reply.body, self.name))
+            self._answer(unpack(reply.body, self.name, is_reply=True))
         elif reply.kind == frames.PIECE:
             if self._window_bytes >= frames.WINDOW_BYTES:
                 raise Malformed("the host exceeded the flow control window")

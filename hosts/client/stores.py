@@ -7,7 +7,6 @@ session run one at a time.
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from functools import partial
 from typing import Any
 
 from quorate.consistency.guarantees.session import Session
@@ -16,11 +15,11 @@ from quorate.consistency.replica.definitions import check_key, check_store_name
 from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.options import UPDATE_NAMES, Defaults, check_names
 from quorate.consistency.store.receipts import Entry, IssuedToken, NothingDeleted, Receipt
-from quorate.consistency.store.store import Store
+from quorate.consistency.store.store import UNCONVERTED, Store
 from quorate.consistency.store.typed_store import TypedStore
 from quorate.core.calls.acting_instance import refuse_if_replaced
 from quorate.core.calls.background_calls import resends_refusals
-from quorate.core.calls.caller import Read, current_caller, recorded, write
+from quorate.core.calls.caller import current_caller, recorded, write
 from quorate.core.errors import (
     ForgedToken,
     SessionLost,
@@ -28,8 +27,8 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.values import codec
-from quorate.core.values.typed.details import EncodedValue
+from quorate.core.values.stored_values import encode_for_key, forget_unread
+from quorate.core.values.typed.details import EncodedValue, plain_value
 from quorate.core.values.value_checks import check_size
 from quorate.hosts.client.connection import NEW_GROUP
 from quorate.hosts.client.host_only import refusals
@@ -143,6 +142,7 @@ class RemoteStore(Store):
     def __init__(self, transport: RemoteTransport, name: str, settings: dict[str, Any]) -> None:
         self._transport = transport
         self.name = check_store_name(name)
+        self._what = f"store {self.name!r}, key"
         self._settings = settings
         self._defaults = Defaults("strong", is_implicit=settings.get("consistency") is None)
 
@@ -163,23 +163,24 @@ class RemoteStore(Store):
         write = writer_for(self._transport, options)
         return receipt_of(await self._call(write, "store.change", options, method, args))
 
-    async def _read_remote(self, method: str, options: dict[str, Any], *args: Any) -> Any:
-        found = await self._call(self._transport.link.read, "store.read", options, method, args)
-        if type(found) is EncodedValue:
-            return codec.read_value(found.data, f"store {self.name!r}, key", args[0])
-        return found
+    def _read_remote(self, method: str, options: dict[str, Any], *args: Any) -> Awaitable[Any]:
+        return self._call(self._transport.link.read, "store.read", options, method, args)
+
+    def _encoded(self, key: str, value: Any) -> EncodedValue:
+        return EncodedValue(encode_for_key(value, self._what, check_key(key)))
 
     @write("put")
     async def put(self, key: str, value: Any, **options: Any) -> Receipt:
-        return await self._change("put", options, key, EncodedValue(codec.encode_value(value)))
+        return await self._change("put", options, key, self._encoded(key, value))
 
     @write("delete")
     async def delete(self, key: str, **options: Any) -> Receipt:
+        forget_unread(self._what, key)
         return await self._change("delete", options, key)
 
     @write("cas")
     async def cas(self, key: str, value: Any, **options: Any) -> Receipt:
-        return await self._change("cas", options, key, EncodedValue(codec.encode_value(value)))
+        return await self._change("cas", options, key, self._encoded(key, value))
 
     @resends_refusals
     async def promote(self, key: str, **options: Any) -> Receipt:
@@ -193,33 +194,34 @@ class RemoteStore(Store):
         return await self._change("operate", options, key, kind, op, args)
 
     async def get(self, key: str, *, type: Any = None, default: Any = None, **options: Any) -> Any:
-        if type is not None:
-            return await super().get(key, type=type, default=default, **options)
-        if (caller := current_caller.get()) is not None:
-            read = Read(self._resource, key, partial(self.get, key, default=default, **options))
-            if record := caller.read_key(read, default):
-                return await record
-        found = await self._read_remote("get", {**options, "default": ()}, check_key(key))
-        return default if found == () else found  # no stored value comes back as a tuple
+        if type is not UNCONVERTED and (type is not None or current_caller.get() is not None):
+            return await self._get_as(key, type, default, options)
+        found = await self._read_remote("get", options, check_key(key))
+        return self._shown(key, found and found.data, default, type)
 
     @recorded
     async def get_entry(self, key: str, **options: Any) -> Entry:
-        return await self._read_remote("get_entry", options, check_key(key))
+        entry: Entry = await self._read_remote("get_entry", options, check_key(key))
+        if self._kind is not None:
+            return entry
+        siblings = tuple(map(plain_value, entry.siblings))
+        return entry._replace(value=plain_value(entry.value), siblings=siblings)
 
     @recorded
     async def siblings(self, key: str, **options: Any) -> list[Any]:
-        return await self._read_remote("siblings", options, check_key(key))
+        values = plain_value(await self._read_remote("siblings", options, check_key(key)))
+        return values if self._kind is not None else list(map(plain_value, values))
 
     @recorded
     async def read_crdt(self, key: str, kind: str, among: Among = None, **options: Any) -> Any:
-        return await self._read_remote("read_crdt", options, check_key(key), kind, among)
+        found = await self._read_remote("read_crdt", options, check_key(key), kind, among)
+        return self._shown(key, found and found.data, None, None)
 
     async def _keys_behind(
         self, prefix: str, after: str, limit: int, timeout: float | None
     ) -> list[str]:
-        return await self._read_remote(
-            "keys", {"after": after, "limit": limit, "timeout": timeout}, prefix
-        )
+        options = {"after": after, "limit": limit, "timeout": timeout}
+        return plain_value(await self._read_remote("keys", options, prefix))
 
     def __repr__(self) -> str:
         return f"<Store {self.name!r} of a client>"

@@ -66,9 +66,11 @@ _SCALARS: Final = frozenset((type(None), bool, int, float, str, bytes))
 UNSUPPORTED: Final = "unsupported"
 """The detail that marks a `UsageError` as `Unsupported`, which `error_parts` does not name."""
 ENCODED: Final = "encoded"
-ENCODED_CALLS: Final = ("store.change", "store.read")
+STORE_CHANGE: Final = "store.change"
+STORE_READ: Final = "store.read"
 ENCODED_DEPTH_MAX: Final = 2
-"""In these calls, a store's value with the mark `ENCODED` stays encoded. No part of one does."""
+"""In a request to change a store and in the reply to a read, a value with the mark `ENCODED` stays
+encoded. No part of one does."""
 READ_DEPTH_MAX: Final = 32
 _COMPACT: Final = b"\xdc\0\1"
 """Starts a body in MessagePack, as the header of a list of one item. No CBOR starts like this."""
@@ -78,6 +80,10 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
 _decode_kv_records = msgspec.msgpack.Decoder(list[KvRecord]).decode
 _new_kv_record = maker(KvRecord)
+
+
+class EntryValue(EncodedValue):
+    """A value in a store's entry, which a client decodes with its marks."""
 
 
 def pack(value: object, what: str, *, is_untagged: bool = False) -> bytes:
@@ -132,6 +138,8 @@ def _packed(value: Any, depth: int, is_compact: bool) -> Any:
         if is_compact:
             raise OverflowError("the attributes of an error may have any type of CBOR")
         return _packed_error(value, depth)
+    if kind is EntryValue:
+        return ["value", value.data]
     if kind is DecodedValue:
         return ["value", value.data, "marked"]
     if kind is EncodedValue:
@@ -151,13 +159,14 @@ def _packed_error(error: QuorateError, depth: int) -> list[Any]:
     return ["error", parts, details]
 
 
-def unpack(body: bytes, call: str = "") -> Any:
+def unpack(body: bytes, call: str = "", *, is_reply: bool = False) -> Any:
     """Decode a body that `pack` encoded, of the call with this name. Raises `Malformed`."""
     try:
         if body.startswith(_UNTAGGED):
             return _decode(body)[0]
         packed = _decode(body)[0] if body.startswith(_COMPACT) else codec.loads(body)
-        return _unpacked(packed, 0, call)
+        has_values = call == (STORE_READ if is_reply else STORE_CHANGE)
+        return _unpacked(packed, 0, call if has_values else "")
     except (
         *(TypeError, ValueError, LookupError, AttributeError),
         *(RecursionError, msgspec.DecodeError),
@@ -174,9 +183,11 @@ def _unpacked(packed: Any, depth: int, call: str = "") -> Any:
     if kind == "KvRecord":
         return _new_kv_record(tuple(parts))
     if kind == "value":
-        if call in ENCODED_CALLS and parts[1:] == [ENCODED] and type(parts[0]) is bytes:
+        may_stay_encoded = call and depth <= ENCODED_DEPTH_MAX
+        if may_stay_encoded and parts[1:] == [ENCODED] and type(parts[0]) is bytes:
             return EncodedValue(parts[0])
-        return (codec.decode_with_bytes if parts[1:] else codec.decode_value)(parts[0])
+        keeps_bytes = parts[1:] or call == STORE_READ
+        return (codec.decode_with_bytes if keeps_bytes else codec.decode_value)(parts[0])
     if kind == "KvRecords":
         return _decode_kv_records(parts[0])
     if kind == "error":
@@ -186,7 +197,7 @@ def _unpacked(packed: Any, depth: int, call: str = "") -> Any:
         return Unsupported(str(error)) if UNSUPPORTED in parts[1] else error
     for at, part in enumerate(parts):
         if type(part) not in _SCALARS:
-            parts[at] = _unpacked(part, depth + 1, call if depth < ENCODED_DEPTH_MAX else "")
+            parts[at] = _unpacked(part, depth + 1, call)
     if kind == "TakenBack":
         return TakenBack(*parts)
     return parts if kind == "list" else tuple(parts) if kind == "tuple" else _record(kind)(*parts)

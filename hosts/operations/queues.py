@@ -118,7 +118,7 @@ def _shown(job: handles.Job[Any]) -> Job:
 
 
 async def _job(call: Call, request: OneJob) -> handles.Job[Any]:
-    return await call.host.queue(request.name).get(request.id, timeout=call.timeout)
+    return await call.host.queue(request.name, type=object).get(request.id, timeout=call.timeout)
 
 
 async def _if_unchanged(
@@ -471,7 +471,8 @@ async def put(call: Call, request: PutJob) -> PutResult:
     response has it as `existing`.
     """
     with await fence_of(call, request):
-        job = await call.host.queue(request.name).put(request.value, **_put_options(call, request))
+        queue = call.host.queue(request.name, type=object)
+        job = await queue.put(request.value, **_put_options(call, request))
     return PutResult(job.id, *_existing([job], [request.value]))
 
 
@@ -500,7 +501,7 @@ async def put_many(call: Call, request: PutJobs) -> Ids:
     The IDs are the `Idempotency-Key` followed by `:0`, `:1` and so on. After an error, repeat the
     request with the same key to add the remaining jobs. `existing` is as for a single job.
     """
-    queue = call.host.queue(request.name)
+    queue = call.host.queue(request.name, type=object)
     with await fence_of(call, request):
         jobs = await queue.put_many(request.values, **_put_options(call, request))
     return Ids([job.id for job in jobs], _existing(jobs, request.values) or UNSET)
@@ -618,7 +619,7 @@ async def take(call: Call, request: TakeJob) -> Taken:
     none is ready by the deadline, or at once with `"wait": false`. With `confirm`, the attempt
     counts only after the first extension.
     """
-    queue = call.host.queue(request.name)
+    queue = call.host.queue(request.name, type=object)
     registry = call.host.survey.clients.over_http
     try:
         with registry.taking(queue.name, 0, wait=request.wait):

@@ -26,7 +26,7 @@ from quorate.core.system.tasks import resolve, start_task
 from quorate.core.telemetry import tracing
 from quorate.core.telemetry.error_logging import Cause
 from quorate.core.values import typed
-from quorate.core.values.typed.details import plain_value
+from quorate.core.values.stored_values import read_as
 from quorate.core.values.typed.type_hints import call_signature, function_hints
 from quorate.hosts.agents.model.durable import request_id
 from quorate.hosts.agents.model.retried_attempt import RetriedAttempt
@@ -90,7 +90,9 @@ class Stage:
 
     def read(self, value: Any) -> Any:
         """Convert a job's value to the type of the function's parameter."""
-        return self._read.again(value) if self._read and self._read.converts else plain_value(value)
+        if self._read and self._read.converts:
+            return self._read.again(value)
+        return read_as(value, None, "the job")
 
     async def call(self, value: Any) -> Any:
         """Call the stage's function, in a thread if it is a plain function.

@@ -10,8 +10,8 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.large_values import Collected
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference, size_of
 from quorate.core.system.fence import write_in_flight
-from quorate.core.values import codec, typed
-from quorate.core.values.typed.details import plain_value
+from quorate.core.values import codec
+from quorate.core.values.stored_values import read_as
 from quorate.core.values.value_checks import zero_if_passed
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.request_retries import with_retries
@@ -115,7 +115,7 @@ class Job[T](PublicApi, Awaitable[Any]):
         Raises:
             UsageError: The job was listed, and its value is too large for a list. Use `Queue.get`.
         """
-        return plain_value(self._decoded_value())
+        return read_as(self._decoded_value(), None, f"job {self.id!r}")
 
     def _decoded_value(self) -> Any:
         if len(self._data) == REFERENCE_BYTES and is_reference(self._data):
@@ -125,9 +125,9 @@ class Job[T](PublicApi, Awaitable[Any]):
             )
         value = codec.decode_with_bytes(self._data)
         kind = self._ref.type
-        if kind is object or self.stage or self.status == "done":
+        if kind is None or self.stage or self.status == "done":
             return value
-        return typed.read(value, kind, f"job {self.id!r}")
+        return read_as(value, kind, f"job {self.id!r}")
 
     @property
     def size_bytes(self) -> int:

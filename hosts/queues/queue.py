@@ -156,7 +156,7 @@ class Queue[V = Any]:
         self._stages = [
             stage if isinstance(stage, Stage) else Stage(stage) for stage in stages or ()
         ]
-        self._ref = QueueRef(way, jobs, name, check_type(type) or object)
+        self._ref = QueueRef(way, jobs, name, check_type(type))
         rules: dict[str, Any] = {"ttl_s": ttl, "jobs_max": jobs_max, "key_limit": key_limit}
         if policy := self._retry:
             rules |= {
@@ -443,8 +443,8 @@ class Queue[V = Any]:
         return [jobs[suffix] for suffix in values]
 
     def _encoded(self, value: V, what: str) -> bytes:
-        data = encoded(value, what)
-        if self._ref.type is not object:
+        data = encoded(value, what, marks_enums=True)
+        if self._ref.type not in (None, object):
             typed.check(value, self._ref.type, what)
         return data
 
@@ -597,7 +597,8 @@ class Queue[V = Any]:
             left_s = self._transport.seconds(None)
             fetch = partial(self._jobs.page, left_s, self.name, status, after, size)
             jobs, last = await read_listing(self, (status, after, size), fetch)
-            return Page([Job(self._ref, view) for view in jobs], last)
+            ref = self._ref._replace(type=self._ref.type or object)  # a listing has plain forms
+            return Page([Job(ref, view) for view in jobs], last)
 
         return Pages(read, after, limit, "Queue.list", shown=attrgetter("_view"))
 

@@ -167,7 +167,8 @@ class Run[R](Awaitable[R]):
             Unavailable: The cluster did not answer in time.
         """
         what = f"{check_name(name)!r} for run {self.id!r}"
-        await self._service.send(name, encoded(value, what, VALUE_BYTES_MAX), change, value)
+        data = encoded(value, what, VALUE_BYTES_MAX, marks_enums=True)
+        await self._service.send(name, data, change, value)
 
     async def cancel(self, **change: Unpack[WriteKeywords]) -> None:
         """Cancel the run and undo its steps.

@@ -10,7 +10,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from quorate.core.errors import UsageError
-from quorate.core.values import codec, typed
+from quorate.core.values import codec
+from quorate.core.values.stored_values import read_as
 from quorate.core.values.typed.defaults import own_copy
 from quorate.hosts.agents.model.repeated_attempts import idempotent_attempt
 from quorate.hosts.runs.call_scopes import current_step
@@ -55,14 +56,14 @@ def save_progress(value: object) -> None:
         LimitExceeded: The value has over 1,000,000 bytes.
     """
     children, name, output = _attempt("quorate.save_progress()")
-    data = encoded(value, "the progress of a step", VALUE_BYTES_MAX)
+    data = encoded(value, "the progress of a step", VALUE_BYTES_MAX, marks_enums=True)
     row = StepRow(0, 0, 0, "", data, attempts=output.count)
     if work := idempotent_attempt():
         work.continue_from(data)
     children.own_loop.call(partial(_save, children, name, row, output))
 
 
-def saved_progress(default: Any = None, *, type: Any = object) -> Any:
+def saved_progress(default: Any = None, *, type: Any = None) -> Any:
     """Return what an earlier attempt of this step has passed to `save_progress`.
 
     The items that the step had emitted up to that point remain in the run's output.
@@ -84,7 +85,7 @@ def saved_progress(default: Any = None, *, type: Any = object) -> Any:
     output.skip_to(row.attempts)
     if work := idempotent_attempt():
         work.continue_from(row.value)
-    return typed.read(codec.decode_with_bytes(row.value), type, "the progress of a step")
+    return read_as(codec.decode_with_bytes(row.value), type, "the progress of a step")
 
 
 def _attempt(what: str) -> tuple[Children, str, StepOutput]:

@@ -20,7 +20,7 @@ from typing import (
 
 from quorate.core.calls.retry import Retry, retry_of
 from quorate.core.errors import UsageError
-from quorate.core.values.typed import check_type
+from quorate.core.values.typed import UNTYPED, check_type
 from quorate.core.values.value_checks import zero_if_passed
 lazy from quorate.hosts.agents.model.hooks import OnCancel
 lazy from quorate.hosts.runs.output import EventChannel
@@ -215,7 +215,7 @@ async def own_step[*Ts, R](
 
 
 async def receive[V = Any](
-    name: str, *, type: TypeForm[V] = object, timeout: float | None = None
+    name: str, *, type: TypeForm[V] = UNTYPED, timeout: float | None = None
 ) -> V:
     """Wait for the next message that `run.send(name, value)` sends to this run.
 

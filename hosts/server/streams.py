@@ -244,7 +244,7 @@ async def watch_topic(http: Request, call: Call, request: WatchTopic) -> web.Str
     after = request.last_event or request.after
     if after is None:  # the first event announces the cursor, so the host must know it
         await call.host.runtime.group.read_point("local", call.timeout)
-    messages = call.host.topic(request.name).watch(request.pattern, after=after)
+    messages = call.host.topic(request.name, type=object).watch(request.pattern, after=after)
 
     async def events() -> AsyncGenerator[bytes]:
         yield encode_event("begin", {}, messages.cursor)
@@ -332,7 +332,7 @@ async def _key_events(
 ) -> AsyncGenerator[bytes]:
     """Yield the text of each event from revision `start`, except its first `skip` events."""
     await _catch_up(host, seen)
-    changes = host.kv.watch(prefix, from_revision=start)
+    changes = host.kv.watch(prefix, type=object, from_revision=start)
     revision, position, resume_at = start, 0, start
     while True:
         try:

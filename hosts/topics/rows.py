@@ -19,6 +19,8 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.write_batch import TOPICS
 from quorate.core.telemetry.tracing import Carried
 from quorate.core.values import codec, typed
+from quorate.core.values.marks import has_enum
+from quorate.core.values.stored_values import read_as
 from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.agents.model.topic_messages import Message, check_word
 from quorate.hosts.workers.doubt_records import WorkId
@@ -112,13 +114,13 @@ class Row(NamedTuple):
     def encode(self) -> bytes:
         return codec.dumps(list(self))
 
-    def message(self, kind: type[Any] | None = None) -> Message[Any]:
+    def message(self, kind: Any = object) -> Message[Any]:
         """Decode the row into a `Message`. Raises `Unreadable`, `WrongType`."""
         what = f"topic {self.topic!r}, message {self.subject!r}"
-        value = codec.read_value(self.value, what)
-        if kind is not None:
-            value = codec.decode_with_bytes(self.value) if codec.find_unset(self.value) else value
-            value = typed.read(value, kind, what)
+        if kind is object or (kind is None and not has_enum(self.value)):
+            value = codec.read_value(self.value, what)
+        else:
+            value = read_as(codec.read_value(self.value, what, keeps_bytes=True), kind, what)
         correlation_id = (self.carried or {}).get("c", "")
         about = (self.topic, self.id, self.at_ms / 1000, self.host)
         return Message(self.subject, value, correlation_id, *about, self.carried)
@@ -180,8 +182,8 @@ def unique_of(run: str, number: int) -> str:
 
 def encode_value(topic: str, value: Any, kind: type[Any] | None) -> bytes:
     """Validate and encode a message's value. Raises `UsageError` or a subclass."""
-    data = codec.encode_value(value, keeps_unset=True)
-    if len(data) > VALUE_BYTES_MAX and len(data := codec.without_details(data)) > VALUE_BYTES_MAX:
+    data = codec.encode_value(value, marks_enums=True)
+    if len(data) > VALUE_BYTES_MAX:
         raise LimitExceeded(
             f"topic {topic!r}: the value has {len(data)} bytes; the limit is {VALUE_BYTES_MAX}"
         )

@@ -41,10 +41,12 @@ def check_size(data: bytes, what: str, bytes_max: int = VALUE_BYTES_MAX) -> byte
     return data
 
 
-def encoded(value: object, what: str, bytes_max: int = LARGE_VALUE_BYTES_MAX) -> bytes:
+def encoded(
+    value: object, what: str, bytes_max: int = LARGE_VALUE_BYTES_MAX, *, marks_enums: bool = False
+) -> bytes:
     """Encode a value for storage in the group. Raises `UsageError`, `LimitExceeded`."""
     try:
-        data = codec.encode_value(value, keeps_unset=True)
+        data = codec.encode_value(value, marks_enums=marks_enums)
     except UsageError as error:
         raise type(error)(f"{what} cannot be stored: {error}") from error
     return check_size(data, what, bytes_max)

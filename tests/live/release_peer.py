@@ -154,6 +154,15 @@ async def read_zoned(address):
         await client.kv.update("zoned", lambda old: old.replace(hour=13))
 
 
+async def read_marked(address):
+    """Read and compare a tuple and an enum member, whose marks the previous release ignores."""
+    async with quorate.connect(address, timeout=60, ttl=120, silence=60) as client:
+        assert await client.kv.get("marked") == [[3, 7], "paid"]
+        assert await client.store("marked").get("key") == [[3, 7], "paid"]
+        await client.kv.cas("marked", 1, expected=[[3, 7], "paid"])
+        await client.kv.cas("large", 1, expected=[[3, 7], "paid", bytes(2 << 20)])
+
+
 async def use_safe_defaults(client):
     """Make the calls that command version 12 changes. An older cluster must not refuse them."""
     kv, store = client.kv, client.store("default")

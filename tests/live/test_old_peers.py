@@ -4,6 +4,8 @@ import asyncio
 import subprocess
 import sys
 from contextlib import asynccontextmanager
+from enum import Enum
+from typing import Any
 
 import pytest
 
@@ -46,6 +48,17 @@ async def run_client(commit, function, address):
     return process.stdout
 
 
+class Status(Enum):
+    PAID = "paid"
+
+
+async def write_marked(side):
+    await side.kv.put("marked", ((3, 7), Status.PAID))
+    await side.kv.put("large", ((3, 7), Status.PAID, bytes(2 << 20)))
+    await side.store("marked").put("key", ((3, 7), Status.PAID))
+    assert await side.kv.get("marked", type=tuple[Any, Status]) == ((3, 7), Status.PAID)
+
+
 @scenario
 async def test_a_client_of_the_previous_release_works_with_a_host():
     async with hosts() as cluster:
@@ -57,6 +70,8 @@ async def test_a_client_of_the_previous_release_works_with_a_host():
         await host.kv.put("noon", release_peer.ZONED.timetz())
         await run_client(PREVIOUS, "read_zoned", host.admin_address)
         assert (await host.kv.get("zoned")).hour == 13
+        await write_marked(host)
+        await run_client(PREVIOUS, "read_marked", host.admin_address)
 
 
 @pytest.mark.parametrize("version", [COMMAND_VERSION_MIN, COMMAND_VERSION_MIN - 1])
@@ -66,6 +81,9 @@ async def test_a_client_works_with_a_host_of_the_previous_release(tmp_path, vers
         await release_peer.use_everything(address)
         async with quorate.connect(address, **PATIENT) as client:
             await release_peer.use_safe_defaults(client)
+            if version == COMMAND_VERSION_MIN:  # before it, a host compares bytes
+                await write_marked(client)
+                await run_client(PREVIOUS, "read_marked", address)
             result = await client.kv.txn(quorate.If(), quorate.Then(quorate.get_prefix("row/")))
             (rows,) = result.results
             assert (rows.after is None) == (len(rows) == 1100), "a cut range must say so"

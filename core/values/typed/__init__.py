@@ -46,6 +46,8 @@ class Reader(NamedTuple):
     """Whether `read` may build a class from a dict and ignore some of its keys."""
     are_exact: Check | None = None
     """Recognises values that need not be read back."""
+    omits_enums: bool = False
+    """Whether a part of the annotation is `Any`, and no part can be an enum."""
 
     @classmethod
     def of(cls, function: Callable[[Any], Any]) -> Reader:
@@ -60,7 +62,7 @@ class Reader(NamedTuple):
         """Return the declared value. Raises `ValueError`, which says what does not fit."""
         if type(plain) is DecodedValue:
             value = self(plain.plain)
-            if plain.load_marks:
+            if plain.load_marks and value is not plain.plain:
                 restore_unset(value, plain.load_marks())
             return value
         value = self.read(plain, {})
@@ -77,7 +79,7 @@ class Reader(NamedTuple):
         if type(value) is not type(back) and isinstance(value, type(back)):
             return value
         CompletedRead(plain, back, self.read).warn_of_discarded_fields()
-        restore_unset(back, with_details(value, plain, keeps_unset=True))
+        restore_unset(back, with_details(value, plain))
         return back
 
     def check(self, value: object) -> bool:
@@ -115,7 +117,7 @@ def as_plain(value: object) -> object:
     """Return the plain form of a value.
 
     That is a dict of fields for a dataclass or a model, the value of an enum's member, and a list
-    for a set or a tuple.
+    for a set.
 
     Raises:
         TypeError: A part has no plain form.
@@ -165,6 +167,11 @@ def read[T](value: object, wanted: TypeForm[T], what: str) -> T:
         return _reader_of_type(wanted)(value)
     except ValueError as error:
         raise _wrong_type(wanted, what, error) from error
+
+
+def omits_enums(wanted: Any) -> bool:
+    """Return whether a type such as `dict` passes on plain forms, without asking for them."""
+    return wanted is not object and wanted is not Any and _reader_of_type(wanted).omits_enums
 
 
 def read_for_update(value: object, wanted: Any, what: str) -> tuple[Any, UnreadFields | None]:
@@ -227,4 +234,8 @@ def _compile(hint: Hint, *, for_call: bool) -> Reader:
         refuse = deserialize.instance(None, f"the annotation is not supported ({error!r:.200})")
         return Reader(refuse, converts=False, is_vague=True)
     converts, unresolved = compiler.converts, tuple(compiler.unresolved)
-    return Reader(compiled, converts, compiler.is_vague, unresolved, converts, exact_check(hint))
+    omits_enums = compiler.has_any and not compiler.may_have_enum
+    are_exact = exact_check(hint)
+    return Reader(
+        compiled, converts, compiler.is_vague, unresolved, converts, are_exact, omits_enums
+    )

@@ -32,7 +32,7 @@ from quorate.core.values.value_checks import (
 )
 
 _QUALIFIERS: Final = ("Final", "Required", "NotRequired", "ReadOnly")
-_LISTS: Final = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
+_SEQUENCES: Final = (abc.Sequence, abc.Collection, abc.Iterable)
 _SETS: Final[dict[Any, Any]] = {set: set, frozenset: frozenset, abc.Set: set, abc.MutableSet: set}
 
 
@@ -50,6 +50,8 @@ class Compiler:
         """Whether any part is not plain."""
         self.is_vague = False
         """Whether a part may pass on the plain form of a declared value without being `Any`."""
+        self.has_any = False
+        self.may_have_enum = False
         self.unresolved: list[str] = []
         """The names that do not exist at run time."""
         self._beyond_msgspec = 0
@@ -81,6 +83,7 @@ class Compiler:
     def _compile(self, annotation: Any, scope: Scope) -> Read:
         origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
         if annotation is Any or annotation is object:
+            self.has_any = True
             return deserialize.unchanged
         if annotation is None:
             return deserialize.native(None)
@@ -91,7 +94,8 @@ class Compiler:
         if origin is typing.Union or origin is UnionType:
             return self._union(arguments, scope)
         if origin is Literal:
-            self.converts |= any(isinstance(one, Enum) for one in arguments)
+            if any(isinstance(one, Enum) for one in arguments):
+                self.converts = self.may_have_enum = True
             return deserialize.choice(arguments)
         if isinstance(origin, type) and not isinstance(origin, Unresolved):
             return self._class(origin, annotation, scope)
@@ -157,7 +161,7 @@ class Compiler:
         is_typed_dict = dict in kind.__mro__ and hasattr(kind, "__required_keys__")
         is_named_tuple = tuple in kind.__mro__ and hasattr(kind, "_fields")
         if issubclass(kind, Enum):
-            self.converts = True
+            self.converts = self.may_have_enum = True
             return (
                 deserialize.native(kind) if _msgspec_reads(kind) else deserialize.choice(list(kind))
             )
@@ -182,17 +186,22 @@ class Compiler:
         if kind in _SETS:
             self.converts = True
             return deserialize.collection(_SETS[kind], self.compile(hint.argument(0)))
-        if kind in _LISTS or issubclass(kind, list):
+        if kind in _SEQUENCES:
+            self._beyond_msgspec += 1  # it would turn a tuple into a list
+            return deserialize.collection(None, self.compile(hint.argument(0)))
+        if kind is abc.MutableSequence or issubclass(kind, list):
             return deserialize.collection(list, self.compile(hint.argument(0)))
-        if kind in (abc.Mapping, abc.MutableMapping) or issubclass(kind, dict):
+        if kind in (abc.Mapping, abc.MutableMapping) or issubclass(kind, dict | frozendict):
+            make: Any = frozendict if issubclass(kind, frozendict) else dict
+            self.converts |= make is frozendict
             item = Hint(Any, scope) if kind is Counter else hint.argument(1)
-            return deserialize.mapping(self.compile(hint.argument(0)), self.compile(item))
+            return deserialize.mapping(make, self.compile(hint.argument(0)), self.compile(item))
         return None
 
     def _leaf(self, kind: type[Any], annotation: Any) -> Read:
         # `EmailStr` and the like only mark a plain value, and have no instances of their own.
         if is_pydantic(kind) and kind.__init__ is not object.__init__:
-            self.converts = True
+            self.converts = self.may_have_enum = True
             self._beyond_msgspec += 1
             return deserialize.pydantic(annotation)
         if kind is time:

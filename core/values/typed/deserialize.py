@@ -126,14 +126,14 @@ def choice(options: Collection[Any]) -> Read:
     return read
 
 
-def collection(make: Callable[[list[Any]], Any], item: Read) -> Read:
-    """Read a list, a set or a tuple of any length."""
+def collection(make: Callable[[list[Any]], Any] | None, item: Read) -> Read:
+    """Read a list, a set or a tuple of any length. Without `make`, a tuple stays a tuple."""
 
     def read(value: Any, memo: Memo) -> Any:
         _expect(value, (list, tuple), "array")
         items = [_at(item, one, memo, at) for at, one in enumerate(value)]
         try:
-            return make(items)
+            return (make or value.__class__)(items)
         except TypeError as error:  # an unhashable item of a set
             raise Mismatch(str(error)) from error
 
@@ -152,13 +152,13 @@ def row(make: Callable[..., Any], items: Sequence[Read], required: int) -> Read:
     return read
 
 
-def mapping(key: Read, item: Read) -> Read:
-    """Read a dict."""
+def mapping(make: Any, key: Read, item: Read) -> Read:
+    """Read a dict or a frozendict."""
 
     def read(value: Any, memo: Memo) -> Any:
         _expect(value, (dict,), "object")
         try:
-            return {key(name, memo): item(one, memo) for name, one in value.items()}
+            return make((key(name, memo), item(one, memo)) for name, one in value.items())
         except Mismatch as error:
             raise error.under("[...]") from error.__cause__
         except TypeError as error:  # an unhashable key
@@ -265,7 +265,7 @@ def union(members: Sequence[Read], name: str, *, prefer_plain: bool) -> Read:
         return results[0] if len(results) == 1 else _best(results, value, name, prefer_plain)
 
     def read(value: Any, memo: Memo) -> Any:
-        if value.__class__ not in (dict, list):
+        if value.__class__ not in (dict, list, tuple):
             return choose(value, memo)
         key = id(read), id(value)
         if key not in memo:
@@ -303,7 +303,9 @@ def _fit(result: object, value: Any) -> int:
 def _best(results: list[Any], value: Any, name: str, prefer_plain: bool) -> Any:
     fits = [_fit(one, value) for one in results]
     best = [one for one, fit in zip(results, fits, strict=True) if fit == max(fits)]
-    if any(is_same(one, value) for one in best) and (
+    if all(one.__class__ in (list, tuple) for one in best):  # the value records which it was
+        best = [one for one in best if one.__class__ is value.__class__] or best
+    if any(is_same(one, value) and one.__class__ is value.__class__ for one in best) and (
         prefer_plain or all(one == value for one in best)
     ):
         return value

@@ -1,8 +1,8 @@
 """What equal values may differ in: the order of a dict in an object, and a model's unset fields.
 
 `serialize.py` omits both, so that equal values have one plain form. This module adds them to that
-form, and `core/values/codec.py` writes them as marks that other decoders ignore. Programs only ever
-see ordinary dicts and strings, never the classes below.
+form, and the codec writes them as marks that other decoders ignore. Programs only ever see
+ordinary dicts and strings, never the classes below.
 """
 
 from collections import defaultdict, deque
@@ -15,16 +15,18 @@ from typing import Any, Final, cast
 
 from quorate.core.values.typed.discarded_fields import attributes_by_key
 from quorate.core.values.typed.pydantic_support import json_serialisers
-from quorate.core.values.typed.serialize import flatten, plain_key
+from quorate.core.values.typed.round_trip import class_of
+from quorate.core.values.typed.serialize import flatten, plain_key, plain_repr
 from quorate.core.values.value_checks import (
     is_model,
 )
 
-_NESTED: Final = frozenset((dict, list, tuple))
-
 
 class Reordered(dict[Any, Any]):
     """A dict in its own order, which is sorted in the form without details."""
+
+
+_NESTED: Final = frozenset((dict, Reordered, list, tuple))
 
 
 class UnsetKey(str):
@@ -40,11 +42,11 @@ class EncodedValue:
 
 @dataclass(slots=True)
 class DecodedValue(EncodedValue):
-    """A decoded list or dict with its bytes, on its way to a `Reader` or to be encoded again."""
+    """A decoded value with its bytes, on its way to a `Reader` or to be encoded again."""
 
     plain: Any
     load_marks: Callable[[], Any] | None
-    """Returns `plain` with an `UnsetKey` for each unset field, if it has any."""
+    """Returns `plain` with an `UnsetKey` for each unset field, if it may have any."""
 
 
 def plain_value(value: Any) -> Any:
@@ -53,7 +55,7 @@ def plain_value(value: Any) -> Any:
 
 
 def with_details(
-    value: Any, plain: Any, keeps_unset: bool, reordered: type[Any] = Reordered
+    value: Any, plain: Any, keeps_unset: bool = True, reordered: type[Any] = Reordered
 ) -> Any:
     """Add the details of a value to its plain form. Returns `plain` itself if there are none.
 
@@ -68,8 +70,8 @@ def with_details(
                 result = cast(Any, plain.copy() if plain.__class__ is dict else list(plain))
             result[key] = detailed
     if plain.__class__ is not dict:
-        return result
-    if isinstance(value := without_root(value), dict):
+        return result if result is plain else class_of(plain)(result)
+    if isinstance(value := without_root(value), dict | frozendict):
         keys = list(_by_plain_key(value, plain))
         # A serialiser may change the keys, and `without_details` must be able to restore the order.
         with suppress(TypeError):
@@ -101,7 +103,7 @@ def nested_parts(value: Any, plain: Any, *, flat_lists: bool = False) -> list[tu
 
     A list of scalars has no details, and is included only with `flat_lists`.
     """
-    is_dict = plain.__class__ is dict
+    is_dict = issubclass(plain.__class__, dict)
     nested = [
         (key, item)
         for key, item in (plain.items() if is_dict else enumerate(plain))
@@ -116,7 +118,7 @@ def nested_parts(value: Any, plain: Any, *, flat_lists: bool = False) -> list[tu
         parts = _by_content(parts, dict[int, Any](enumerate[Any](plain)))
     elif not is_dict:
         parts = dict(enumerate(parts if isinstance(value, list | tuple | deque) else ()))
-    elif isinstance(value, dict):
+    elif isinstance(value, dict | frozendict):
         parts = _by_plain_key(value, plain)
         if renamed := [part for key, part in parts.items() if key not in plain]:
             parts |= _by_content(renamed, {key: plain[key] for key in plain if key not in parts})
@@ -143,7 +145,7 @@ def _by_content(values: Iterable[Any], items: dict[Any, Any]) -> dict[Any, Any]:
     """Return the value that each plain item stands for, where no place or key tells it."""
     waiting = defaultdict[str, deque[Any]](deque)
     for key, item in items.items():
-        waiting[repr(flatten(item, in_object=True))].append(key)
+        waiting[plain_repr(item)].append(key)
     matches: dict[Any, Any] = {}
     left = dict(enumerate(values))
     forms: list[tuple[int, Any]] = []
@@ -153,7 +155,7 @@ def _by_content(values: Iterable[Any], items: dict[Any, Any]) -> dict[Any, Any]:
                 form = flatten(serialise(value), in_object=True)
             except Exception:  # the value has no such form, so an item has one of the others
                 continue
-            if keys := waiting.get(repr(form)):
+            if keys := waiting.get(plain_repr(form)):
                 matches[keys.popleft()] = left.pop(at)
             elif form.__class__ is dict:
                 forms.append((at, form))

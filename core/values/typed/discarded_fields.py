@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from quorate.core.values.typed import pydantic_support
 from quorate.core.values.typed.exact_types import to_builtins
-from quorate.core.values.typed.round_trip import Tolerance, difference
+from quorate.core.values.typed.round_trip import Tolerance, class_of, difference
 from quorate.core.values.typed.serialize import flatten, is_same
 from quorate.core.values.value_checks import (
     is_model,
@@ -23,7 +23,7 @@ from quorate.core.values.value_checks import (
 UNKNOWN_FIELDS_MAX: Final = 100
 """How many unknown fields of one class are examined and remembered."""
 NAME_CHARS_MAX: Final = 100
-_NESTED: Final = frozenset((dict, list))
+_NESTED: Final = frozenset((dict, list, tuple))
 _SEQUENCES: Final = (list, tuple, set, frozenset, deque)
 _EXACTLY: Final = Tolerance(built=False)
 
@@ -52,7 +52,7 @@ class CompletedRead(NamedTuple):
         attributes = attributes_by_key(kind)
         if attributes and "root" in attributes and getattr(kind, "__pydantic_root_model__", False):
             self._compare(plain, built.root, kind, "")
-        elif plain.__class__ is list:
+        elif plain.__class__ is not dict:
             if issubclass(kind, _SEQUENCES) and not _NESTED.isdisjoint(map(type, plain)):
                 for part, item in zip(plain, built, strict=False):
                     self._compare(part, item, owner, prefix)
@@ -62,7 +62,7 @@ class CompletedRead(NamedTuple):
                     self._examine(key, plain, built, kind, "")
                 elif part.__class__ in _NESTED:
                     self._compare(part, getattr(built, attributes[key], None), kind, f"{key}.")
-        elif issubclass(kind, dict):
+        elif issubclass(kind, dict | frozendict):
             # Keys may have been converted, for example to the members of an enum.
             are_converted = len(plain) == len(built) and plain.keys() != built.keys()
             items = dict(zip(plain, built.values(), strict=True)) if are_converted else built
@@ -110,7 +110,7 @@ def _differs(first: Any, again: Any, other: Any) -> bool:
         return not is_same(first, other)
     if first.__class__ is again.__class__ is other.__class__ is dict:
         return any(_differs(part, again.get(key), other.get(key)) for key, part in first.items())
-    are_lists = first.__class__ is again.__class__ is other.__class__ is list
+    are_lists = first.__class__ is again.__class__ is other.__class__ in (list, tuple)
     return are_lists and any(map(_differs, first, again, other, strict=False))
 
 
@@ -119,7 +119,9 @@ def _replaced(plain: Any, old: object, new: object) -> Any:
         return new
     if plain.__class__ is dict:
         return {key: _replaced(part, old, new) for key, part in plain.items()}
-    return [_replaced(part, old, new) for part in plain] if plain.__class__ is list else plain
+    if plain.__class__ in _NESTED:
+        return class_of(plain)(_replaced(part, old, new) for part in plain)
+    return plain
 
 
 @lru_cache(maxsize=1024)

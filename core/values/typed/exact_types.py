@@ -93,7 +93,14 @@ def _compile(hint: Hint, outer: tuple[type[Any], ...] | None, levels_left: int |
         options = {(choice.__class__, choice) for choice in choices}
         return lambda column, _: options.issuperset(zip(map(type, column), column, strict=True))
     parts = _compile_parts(kind, hint, outer, levels_left)
+    if tuple in kind.__mro__:
+        parts = partial(_check_tuples, parts)
     return lambda column, budget: {kind}.issuperset(map(type, column)) and parts(column, budget)
+
+
+def _check_tuples(parts: Check, column: list[Any], budget: SizeBudget) -> bool:
+    budget.has_tuples = True
+    return parts(column, budget)
 
 
 def _fit(column: list[Any], levels_left: int | None, budget: SizeBudget | None = None) -> bool:

@@ -104,7 +104,28 @@ def serialisers(value: Any) -> Iterator[Callable[[], object]]:
     yield value.model_dump  # the form that readers without the class expect
     yield lambda: _dump_without_changed_defaults(value)
     for options in _DUMP_OPTIONS:
-        yield lambda options=options: value.model_dump(warnings=False, **options)
+        dump = partial(value.model_dump, warnings=False, **options)
+        if _has_json_fields(kind):  # no mark fits into their strings, so omit what was not set
+            yield lambda dump=dump: _with_strings_of(dump(exclude_unset=True), dump())
+        yield dump
+
+
+@lru_cache(maxsize=1024)
+def _has_json_fields(kind: Any) -> bool:
+    return "json" in _schema_values(kind, ["type"])
+
+
+def _with_strings_of(short: Any, full: Any) -> Any:
+    """Return a dump with the strings that a shorter dump of the same model has in their places."""
+    kind: Any = full.__class__
+    if kind is not short.__class__:
+        return full
+    if kind is dict:
+        return {key: _with_strings_of(short.get(key), part) for key, part in full.items()}
+    if kind in (list, tuple):
+        parts = list(map(_with_strings_of, short, full, strict=True))
+        return parts if kind is list else tuple(parts)
+    return short if kind is str else full
 
 
 def json_serialisers() -> Iterator[Callable[[Any], Any]]:

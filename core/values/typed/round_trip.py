@@ -30,7 +30,7 @@ class_of: Callable[[object], type[Any]] = type
 
 
 class Tolerance(NamedTuple):
-    """The conversions that are not differences. A tuple may always come back as a list."""
+    """The conversions that are not differences. An annotation may make a tuple a list."""
 
     flattened: bool = False
     """A declared value may come back in its plain form, as `Any` asks for."""
@@ -62,7 +62,7 @@ def _difference(given: Any, back: Any, allowed: Tolerance) -> str | None:
         if hasattr(given, "_fields") and kind is not other:
             return _changed(given, back)
         return _in_sequence(given, back, allowed)
-    if _are(given, back, dict):
+    if _are(given, back, (dict, frozendict)):
         return _in_mapping(given, back, allowed)
     return None if _is_equivalent(given, back, allowed) else _changed(given, back)
 

@@ -59,12 +59,13 @@ def flatten(value: Any, inspect: Inspect | None = None, *, in_object: bool = Fal
         if inspect is not None:
             inspect(value, plain)
         return plain
-    if issubclass(kind, dict):
+    if issubclass(kind, dict | frozendict):
         return _flatten_dict(value, inspect, in_object=in_object)
     if issubclass(kind, list | tuple):
-        return [flatten(item, inspect, in_object=in_object) for item in value]
+        items = [flatten(item, inspect, in_object=in_object) for item in value]
+        return tuple(items) if issubclass(kind, tuple) else items
     if issubclass(kind, set | frozenset):
-        return _flatten_set(value, inspect)
+        return [flatten(item, inspect, in_object=True) for item in sorted_members(value)]
     return _flatten_other(value)
 
 
@@ -101,15 +102,27 @@ def plain_key(key: object) -> object:
 def _hashable(key: Any) -> object:
     if class_of(key) is dict:
         raise TypeError("a dataclass or a model cannot be the key of a dict")
-    return tuple(map(_hashable, key)) if class_of(key) is list else key
+    return tuple(map(_hashable, key)) if class_of(key) in (list, tuple) else key
 
 
-def _flatten_set(value: Any, inspect: Inspect | None) -> list[Any]:
+def sorted_members(members: Any) -> list[Any]:
+    """Return the members of a set in an order that is the same in every process."""
     try:
-        items = sorted(value)
+        return sorted(members)
     except TypeError:
-        return sorted((flatten(item, inspect, in_object=True) for item in value), key=repr)
-    return [flatten(item, inspect, in_object=True) for item in items]
+        return sorted(members, key=plain_repr)
+
+
+def plain_repr(value: Any) -> str:
+    """Return a string that equal values share, also if one has a list for the other's tuple."""
+    return repr(_with_lists(flatten(value, in_object=True)))
+
+
+def _with_lists(plain: Any) -> Any:
+    kind = class_of(plain)
+    if kind is dict:
+        return {key: _with_lists(part) for key, part in plain.items()}
+    return list(map(_with_lists, plain)) if kind is list or kind is tuple else plain
 
 
 def _flatten_pydantic(value: object) -> object:
@@ -185,12 +198,12 @@ def _gives(serialise: Callable[[], object], plain: object) -> bool:
 
 
 def is_same(ours: Any, theirs: Any) -> bool:
-    """Whether two plain values are equal and of the same types throughout."""
+    """Whether two plain values are equal and of the same types. A tuple counts as a list."""
     kind = class_of(ours)
+    if kind in (list, tuple) and class_of(theirs) in (list, tuple):
+        return len(ours) == len(theirs) and all(map(is_same, ours, theirs, strict=False))
     if kind is not class_of(theirs):
         return kind is bytearray and ours == theirs
     if kind is dict:
         return ours.keys() == theirs.keys() and all(is_same(ours[k], theirs[k]) for k in ours)
-    if kind is list:
-        return len(ours) == len(theirs) and all(map(is_same, ours, theirs, strict=False))
     return ours == theirs or (ours != ours and theirs != theirs)

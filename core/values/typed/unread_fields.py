@@ -1,4 +1,4 @@
-"""Keeps the stored fields that the type of an `update` does not have, such as a newer class's.
+"""Keeps the stored fields that the type of a read does not have, such as a newer class's.
 
 The fields belong to the object that was read without them, wherever the function moves it. An
 object that the function has rebuilt, as with `dataclasses.replace`, takes over the fields of the
@@ -8,13 +8,15 @@ one whose place it has. In a list, a place proves nothing, so an item needs evid
 from collections import defaultdict, deque
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import UsageError
-from quorate.core.values.typed.details import nested_parts, without_root
+from quorate.core.values.typed.details import Reordered, nested_parts, without_root
 from quorate.core.values.typed.discarded_fields import CompletedRead, attributes_by_key
 from quorate.core.values.typed.exact_types import to_builtins
 from quorate.core.values.typed.serialize import flatten
+
+_NESTED: Final = (dict, Reordered, list, tuple)
 
 
 class _Part(NamedTuple):
@@ -53,9 +55,9 @@ def _fields(value: Any, plain: Any) -> Iterator[tuple[Any, Any, Any]]:
             if key in plain:
                 yield name, getattr(value, name, None), plain[key]
         return
-    if issubclass(kind, dict) and plain.__class__ is dict:
+    if issubclass(kind, dict | frozendict) and plain.__class__ is dict:
         fields = [(key, part, plain.get(key)) for key, part in value.items()]
-    elif issubclass(kind, list | tuple | deque) and plain.__class__ is list:
+    elif issubclass(kind, list | tuple | deque) and plain.__class__ in (list, tuple):
         fields = [(None, *pair) for pair in zip(value, plain, strict=False)]
     else:
         return
@@ -86,7 +88,7 @@ def _marks(value: Any, plain: Any, *, is_stored: bool) -> dict[object, Any]:
 
 def _is_own(value: Any, plain: Any) -> bool:
     """Return whether a read has made this object, unlike a constant or one that Python shares."""
-    if plain.__class__ in (dict, list):
+    if plain.__class__ in _NESTED:
         return bool(plain)
     if value is not plain or value is None:
         return False
@@ -117,10 +119,10 @@ class UnreadFields:
 
     def _record(self, value: Any, plain: Any, *, is_item: bool) -> _Part:
         form = _form(value) if is_item else ""
-        if value is None or plain.__class__ not in (dict, list):
+        if value is None or plain.__class__ not in _NESTED:
             return _Part(value, form, {}, {}, {}, has_unread=False)
         marks = _marks(value, plain, is_stored=True) if is_item else {}
-        is_list = plain.__class__ is list
+        is_list = plain.__class__ is not dict
         unread = {} if is_list else self._left_out(value, plain)
         parts = {
             key: self._record(part, item, is_item=is_list)
@@ -147,6 +149,10 @@ class UnreadFields:
                 self._is_used[key, layout] = self._read.is_used(key, plain)
         return {key: plain[key] for key in keys if not self._is_used[key, layout]}
 
+    def warn(self) -> None:
+        """Log the fields, unless they were logged before."""
+        self._read.warn_of_discarded_fields()
+
     def restore(self, value: Any, plain: Any) -> Any:
         """Add the fields to `plain`, the plain form of the function's result `value`.
 
@@ -159,23 +165,24 @@ class UnreadFields:
 
     def _find_reused(self, value: Any, plain: Any) -> None:
         self._reused.add(id(value))
-        for _, part, item in _parts(value, plain) if plain.__class__ in (dict, list) else ():
+        for _, part, item in _parts(value, plain) if plain.__class__ in _NESTED else ():
             self._find_reused(part, item)
 
     def _restore(self, value: Any, plain: Any, before: _Part | None) -> None:
         """`before` is the part that had the place of `value`."""
-        if value is None or plain.__class__ not in (dict, list):
+        if value is None or plain.__class__ not in _NESTED:
             return
         if before and not (self._is_replaced(before) and _succeeds(value, before.value)):
             before = None
         before = self._by_id.get(id(value), before)
         parts = _parts(value, plain)
         earlier = before.parts if before else {}
-        if before and plain.__class__ is list:
+        is_dict = issubclass(plain.__class__, dict)
+        if before and not is_dict:
             earlier = self._aligned(earlier, parts)
         for key, part, item in parts:
             self._restore(part, item, earlier.get(key))
-        if before and plain.__class__ is dict:
+        if before and is_dict:
             plain.update({key: item for key, item in before.unread.items() if key not in plain})
 
     def _is_replaced(self, part: _Part) -> bool:
@@ -209,10 +216,10 @@ class UnreadFields:
         at_stake = [part.value for part in removed.values() if is_any_left and part.has_unread]
         if any(_succeeds(value, before) for value in unknown.values() for before in at_stake):
             raise UsageError(
-                f"{self._what}: the function passed to update() replaced items of a list that have "
-                "stored fields that their class lacks, and it is unclear which new item continues "
-                "which; nothing was stored. Change the items in place, remove and add items in "
-                "separate updates, or use put()"
+                f"{self._what}: the new value replaces items of a list that have stored fields "
+                "that their class lacks, and it is unclear which new item continues which; nothing "
+                "was stored. Change the items in place, remove and add items in separate writes, "
+                "or delete the key first to drop those fields"
             )
         return aligned
 

@@ -64,8 +64,9 @@ def with_zoned_times(plain: Any) -> Any:
     """Replace the string of each `time` that has a zone by that time."""
     if plain.__class__ is dict:
         return {with_zoned_times(key): with_zoned_times(part) for key, part in plain.items()}
-    if plain.__class__ is list:
-        return list(map(with_zoned_times, plain))
+    if plain.__class__ in (list, tuple):
+        parts = list(map(with_zoned_times, plain))
+        return parts if plain.__class__ is list else tuple(parts)
     text, digits = split_zone(plain) if plain.__class__ is str else ("", "")
     if not digits or text[2] != ":":
         return plain

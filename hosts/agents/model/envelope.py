@@ -193,7 +193,7 @@ def encode_call(args: tuple[Any, ...], kwargs: dict[str, Any], what: str) -> byt
             body = _ONE_ARGUMENT + codec.dumps(args[0])
         else:
             parts = [list(args), kwargs] if kwargs else [list(args)]
-            body = codec.encode_value(parts, keeps_unset=True)
+            body = codec.encode_value(parts)
     except UsageError as error:
         raise type(error)(f"{what}: the arguments cannot be encoded: {error}") from error
     if len(body) > BODY_BYTES_MAX:
@@ -252,7 +252,7 @@ def encode_within(
 ) -> bytes:
     """Encode the value that errors call `what`. Raises `UsageError`, `LimitExceeded`."""
     try:
-        body = codec.encode_value(value, keeps_unset=True)
+        body = codec.encode_value(value)
     except UsageError as error:
         raise type(error)(f"{what} cannot be encoded: {error}") from error
     if len(body) > bytes_max:

@@ -11,9 +11,11 @@ from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, cast
 
 from quorate.core.errors import QuorateError
+from quorate.core.values.stored_values import turn_variable
+from quorate.core.values.typed.unread_fields import UnreadFields
 from quorate.hosts.agents.model.activation_protocol import ActivationProtocol
 from quorate.hosts.agents.model.message import Message
 
@@ -99,6 +101,8 @@ class Turn:
     """Takes back what it has changed outside its buffer: its timers, and its request to stop."""
     stop_reason: str | None = None
     """Set if it has asked its agent to stop."""
+    unread_fields: dict[tuple[object, str], UnreadFields] | None = None
+    """The stored fields that its typed reads have omitted, and that its writes keep."""
     phase: Phase = PREPARING
     closed_in: Phase | None = None
     """The phase in which it was closed, which tells what a failure has interrupted."""
@@ -168,4 +172,4 @@ class Turn:
                 callback()
 
 
-current_turn: ContextVar[Turn | None] = ContextVar("quorate_turn", default=None)
+current_turn: Final = cast("ContextVar[Turn | None]", turn_variable)

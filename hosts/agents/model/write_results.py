@@ -13,6 +13,9 @@ from quorate.core.coordination.elections import Leader
 from quorate.core.coordination.holders import Holder
 from quorate.core.errors import Unavailable
 from quorate.core.machine.records import KvRecord, Registration
+from quorate.core.values import codec
+from quorate.core.values.marks import has_enum
+from quorate.core.values.typed.details import DecodedValue
 
 KINDS: Final[tuple[Any, ...]] = (
     *(None, list, tuple, Page, kv_results.Receipt, kv_results.Deleted, kv_results.TxnResult),
@@ -32,6 +35,9 @@ def _issued(result: Any) -> IssuedToken:
 def pack(result: Any) -> list[Any]:
     """Return a plain value from which `unpack` rebuilds the result."""
     kind: Any = result.__class__
+    if kind is DecodedValue:  # only its bytes have the marks of models and enums
+        has_marks = result.load_marks or has_enum(result.data)
+        return [0, result.plain, result.data] if has_marks else [0, result.plain]
     if kind not in KINDS:
         return [0, result]
     if kind is Page:
@@ -45,7 +51,7 @@ def unpack(packed: list[Any]) -> Any:
     """Reverse `pack`."""
     code, *fields = packed
     if KINDS[code] is None:
-        return fields[0]
+        return codec.decode_with_bytes(fields[1]) if fields[1:] else fields[0]
     fields = list(map(unpack, fields))
     if KINDS[code] is AppendReceipt:
         fields[-1] = fields[-1].token

@@ -27,7 +27,8 @@ from quorate.core.coordination.read_modify_write import applied
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
 from quorate.core.structures.type_guards import is_int
 from quorate.core.values import codec, typed
-from quorate.core.values.typed.defaults import own_copy
+from quorate.core.values.marks import has_enum
+from quorate.core.values.stored_values import encode_for_key, forget_unread, read_key
 from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.buffer import TurnBuffer
@@ -128,7 +129,7 @@ class AgentState(PublicApi, TypedKeys):
             WrongType: The key holds a CRDT.
             NoQuorum: The write is strong, and the host cannot reach a majority.
         """
-        return await self._put(key, codec.encode_value(value), options)
+        return await self._put(key, encode_for_key(value, self._keys, key), options)
 
     async def delete(self, key: str, **options: Unpack[WriteOptions]) -> TurnReceipt:
         """Delete a key, or reset it if it holds a CRDT.
@@ -152,6 +153,7 @@ class AgentState(PublicApi, TypedKeys):
         full = self._keys.full(key)
         buffer = self._writing(key)
         await self._reads.bring(full, self._plane.until(options.get("timeout")))
+        forget_unread(self._keys, key)
         state = buffer.draft_of(full) or self._progress.keyspace.crdt(full)
         if state is None:
             return await self._put(key, None, options)
@@ -210,7 +212,8 @@ class AgentState(PublicApi, TypedKeys):
         level = "linearizable" if strong_only else read_level({}, requested.level, key, crdt=False)
         view = await self._reads.view(full, level, buffer, None, until)
         what = self._keys.what(full)
-        data = codec.encode_value(applied(fn, decoded(view.value, default, what), None, what))
+        value = applied(fn, decoded(view.value, default, what), None, what)
+        data = codec.encode_value(value, marks_enums=True)
         if strong_only:
             self._reads.report_hidden(full, buffer, view.value, data)
         return buffer.put_any_size(full, data, requested)
@@ -237,7 +240,7 @@ class AgentState(PublicApi, TypedKeys):
             WrongType: The key holds a CRDT.
             NoQuorum: The host cannot reach a majority.
         """
-        data = codec.encode_value(value)
+        data = encode_for_key(value, self._keys, key)
         if not is_int(version):
             raise UsageError(f"version= must be an int of 0 or more, not {version!r}")
         full = self._keys.full(key)
@@ -339,16 +342,15 @@ class AgentState(PublicApi, TypedKeys):
         """
         if type is not None:
             typed.check_type(type)
-            stored = await self.get(key, default=typed.MISSING, **options)
-            if stored is typed.MISSING:
-                return own_copy(default)
-            return typed.read(stored, type, self._keys.what(self._keys.full(key)))
         full = self._keys.full(key)
         if current_caller.get() is None:
             data = await self._encoded(full, key, options)
         else:
             data = await read_value(self, f"get {key}", partial(self._encoded, full, key, options))
-        return decoded(data, default, self._keys.what(full))
+        what = self._keys.what(full)
+        if data is None or (type is None and not has_enum(data)):
+            return decoded(data, default, what)
+        return read_key(codec.read_value(data, what, keeps_bytes=True), type, what, self._keys, key)
 
     async def _encoded(self, full: str, key: str, options: Any) -> bytes | None:
         view = await self._view(full, key, options, crdt=False)

@@ -16,7 +16,8 @@ from quorate.core.calls.retry import group_members
 from quorate.core.errors import AgentError, LimitExceeded, Timeout, Unavailable, UsageError
 from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.overload_errors import BreakerTimeout, OverloadTimeout
-from quorate.core.values import codec, typed
+from quorate.core.values import codec
+from quorate.core.values.stored_values import read_as
 from quorate.core.values.typed.results import answer_reader
 from quorate.core.values.typed.type_hints import call_signature
 from quorate.hosts.agents.model.argument_checksum import checksum
@@ -376,9 +377,7 @@ class Body:
     async def receive(self, name: str, kind: Any, timeout_s: float | None) -> Any:
         """See `quorate.receive`."""
         request = self.sequencer.request("receive", of=check_name(name), seconds=timeout_s)
-        if kind is not object:
-            what = f"what was sent as {name!r}"
-            request.reader = typed.Reader.of(partial(typed.read, wanted=kind, what=what))
+        request.reader = partial(read_as, kind=kind, what=f"what was sent as {name!r}")
         return await self._result(request)
 
     async def sleep(self, seconds: float) -> None:

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable
 from contextvars import Context
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from quorate.core.values import codec
 from quorate.core.values.typed import Reader
@@ -29,7 +29,8 @@ class Request(asyncio.Future[StepRow]):
     """See `StepRow.arguments`."""
     context: Context | None = None
     """The context in which a step is executed."""
-    reader: Reader | None = None
+    reader: Callable[[Any], Any] | None = None
+    """Converts its result. That of a step is a `Reader`."""
     """Converts the plain result into its declared type."""
     is_checked = False
     """Whether the result of its step is known to fit the reader."""
@@ -78,7 +79,7 @@ class Request(asyncio.Future[StepRow]):
 
     def check(self, result: object, what: str) -> None:
         """Apply `check_result` to what the function of its step has returned."""
-        self.is_checked = check_result(self.reader, result, what)
+        self.is_checked = check_result(cast("Reader | None", self.reader), result, what)
 
     def fits(self, value: bytes) -> bool:
         """Whether the body will be able to read this encoded result."""

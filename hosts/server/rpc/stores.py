@@ -12,8 +12,10 @@ from quorate.consistency.store.receipts import Receipt
 from quorate.consistency.store.store import Store
 from quorate.core.errors import Unavailable, UsageError
 from quorate.core.structures.dicts import drop_oldest
-from quorate.core.values.typed.details import EncodedValue
+from quorate.core.values import codec
+from quorate.core.values.typed.details import DecodedValue, EncodedValue
 from quorate.core.values.typed.type_hints import call_signature
+from quorate.hosts.client.values import EntryValue
 from quorate.hosts.server.rpc.call import Call
 from quorate.hosts.settings.roles import demand
 
@@ -39,8 +41,12 @@ class _StoreForClient(Store):
         """Whether opening the store again would change nothing."""
         return self._checked_core is self._core and self._parts.agreed and not self._core.is_deleted
 
-    def _shown(self, key: str, value: bytes | None, default: Any) -> Any:
+    def _shown(self, key: str, value: bytes | None, default: Any, kind: Any) -> Any:
         return default if value is None else EncodedValue(value)
+
+    def _entry_value(self, key: str, value: bytes) -> Any:
+        shown = codec.show_value(value, self._what, key, keeps_bytes=True)
+        return EntryValue(value) if type(shown) is DecodedValue else shown
 
 
 def _open(call: Call, name: str, settings: dict[str, Any]) -> Store:

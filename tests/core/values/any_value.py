@@ -62,10 +62,13 @@ VALUES = INNER | st.builds(nested, INNER, st.integers(26, 34))
 def comparable(value: object) -> object:
     """Return a form that is equal only for values that a reader cannot tell apart.
 
-    Type, sign, digits and UTC offset matter. A tuple equals a list.
+    Type, sign, digits and UTC offset matter.
     """
     if isinstance(value, list | tuple):
-        return ["list", *map(comparable, cast("list[object]", value))]
+        return [
+            "tuple" if isinstance(value, tuple) else "list",
+            *map(comparable, cast("list[object]", value)),
+        ]
     if isinstance(value, dict):
         pairs = cast("dict[object, object]", value).items()
         return [

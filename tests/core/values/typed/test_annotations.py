@@ -87,7 +87,7 @@ def test_a_read_never_guesses_between_members_of_a_union(value, annotation):
         ({"last4": "1234", "removed": 1}, k.Transfer | k.Card, CARD),
         ("red", k.Colour | str, "red"),
         ({"last4": "1"}, k.Card | dict, {"last4": "1"}),
-        (k.Wallet(notes=("a",)), k.Wallet, k.Wallet(notes=["a"])),
+        (k.Wallet(notes=("a",)), k.Wallet, k.Wallet(notes=("a",))),
         ((CARD, CARD), tuple[k.Card, Any], (CARD, {"last4": "1234"})),
     ],
 )

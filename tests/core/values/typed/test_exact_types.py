@@ -156,7 +156,7 @@ def read_back(kind, value):
 def outcomes(kind, value):
     for action in (
         lambda: codec.encode_value(value),
-        lambda: codec.encode_value([[value], {"z": value, 1: 1 << 70}], keeps_unset=True),
+        lambda: codec.encode_value([[value], {"z": value, 1: 1 << 70}]),
         *(lambda n=n: codec.encode_value(value, depth_max=n) for n in range(1, 8)),
         lambda: typed.check(value, kind, "it"),
         lambda: read_back(kind, value),
@@ -278,13 +278,13 @@ def test_a_named_tuple_is_stored_in_the_order_of_its_own_iterator():
         def __iter__(self):
             return iter((self.y, self.x))
 
-    assert codec.encode_value(Swapped(1, 2)) == codec.encode_value([2, 1])
+    assert codec.encode_value(Swapped(1, 2)) == codec.encode_value((2, 1))
 
 
 @pytest.mark.parametrize("kind", [Any, dict[str, int]])
 def test_a_dict_in_a_named_tuple_is_not_sorted(kind):
     row = named_tuple(kind)({"b": 1, "a": 2}, 1)
-    assert codec.encode_value(row) == codec.encode_value(list(row))
+    assert codec.encode_value(row) == codec.encode_value(tuple(row))
 
 
 class Stock(BaseModel):

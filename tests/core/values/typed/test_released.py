@@ -24,8 +24,9 @@ def test_a_stored_value_is_read(name):
 
 
 @pytest.mark.parametrize("name", INTACT)
-def test_a_value_is_stored_as_before(name):
-    assert codec.encode_value(EQUAL[name][0]).hex() == STORED[name]
+def test_a_value_is_stored_as_before_apart_from_its_marks(name):
+    data = codec.without_details(codec.encode_value(EQUAL[name][0]), keeps_zones=True)
+    assert data.hex() == STORED[name]
 
 
 @pytest.mark.parametrize("name", DAMAGED)

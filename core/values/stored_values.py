@@ -1,0 +1,97 @@
+"""Writes and reads the values whose reader can name a `type=`, such as those of keys and jobs.
+
+A read without a type refuses a value whose enum members it would return in their plain form. In a
+turn, a write of a key keeps the fields that a typed read of that key has omitted.
+"""
+
+from contextvars import ContextVar
+from functools import partial
+from typing import Any, Final, Protocol
+
+from quorate.core.errors import WrongType
+from quorate.core.values import codec, typed
+from quorate.core.values.marks import has_enum
+from quorate.core.values.typed.details import DecodedValue, plain_value
+from quorate.core.values.typed.unread_fields import UnreadFields
+
+
+class TurnReads(Protocol):
+    """The part of an agent's turn that this module uses."""
+
+    unread_fields: dict[tuple[object, str], UnreadFields] | None
+
+    @property
+    def closed(self) -> bool: ...
+
+
+turn_variable: Final = ContextVar[TurnReads | None]("quorate_turn", default=None)
+"""The same object as `current_turn` in `hosts/agents/model/turn.py`."""
+
+
+def encode_for_key(value: object, space: object, key: str) -> bytes:
+    """Encode the new value of a key. `space` identifies its namespace, store or agent.
+
+    Raises `UsageError`, `LimitExceeded`.
+    """
+    data = codec.encode_value(value, marks_enums=True)
+    turn = turn_variable.get()
+    if turn is None or not turn.unread_fields or turn.closed:
+        return data
+    return with_unread(data, value, turn.unread_fields.get((space, key)))
+
+
+def with_unread(data: bytes, value: object, unread: UnreadFields | None) -> bytes:
+    """Add the fields that a read has omitted to `data`, the encoding of `value`."""
+    return data if unread is None else codec.amended(data, partial(unread.restore, value))
+
+
+def forget_unread(space: object, key: str, *, is_prefix: bool = False) -> None:
+    """Keep a later write of the turn from restoring the fields of a deleted key."""
+    turn = turn_variable.get()
+    if turn is not None and (unread := turn.unread_fields):
+        for place in list(unread):
+            if place[0] == space and (place[1].startswith(key) if is_prefix else place[1] == key):
+                del unread[place]
+
+
+def read_key(value: object, kind: Any, what: str, space: object, key: str) -> Any:
+    """Like `read_as`, for a key that the current turn may write afterwards."""
+    turn = turn_variable.get()
+    if kind is None or turn is None or turn.closed:
+        return read_as(value, kind, what)
+    result, unread = read_for_update(value, kind, what)
+    if turn.unread_fields:
+        turn.unread_fields.pop((space, key), None)
+    if unread is not None:
+        unread.warn()  # the program may also store the value under another key
+        turn.unread_fields = turn.unread_fields or {}
+        turn.unread_fields[space, key] = unread
+    return result
+
+
+def read_for_update(value: object, kind: Any, what: str) -> tuple[Any, UnreadFields | None]:
+    """Like `read_as`, but also return the fields that the type has not read, if there are any."""
+    if kind is None:
+        return read_as(value, kind, what), None
+    _check_enums(value, kind, what)
+    return typed.read_for_update(value, kind, what)
+
+
+def read_as(value: object, kind: Any, what: str) -> Any:
+    """Return a result of `codec.decode_with_bytes` as `kind`, which is None if no type was named.
+
+    Raises:
+        WrongType: The value does not fit, or needs a type. The message starts with `what`.
+    """
+    _check_enums(value, kind, what)
+    return plain_value(value) if kind is None else typed.read(value, kind, what)
+
+
+def _check_enums(value: object, kind: Any, what: str) -> None:
+    is_marked = type(value) is DecodedValue and has_enum(value.data)
+    if is_marked and (kind is None or typed.omits_enums(kind)):
+        raise WrongType(
+            f"{what} holds an enum member, and this read would return its plain value, which does "
+            "not equal it: name the enum, as in type=Status or type=dict[str, Status], or pass "
+            "type=object for the plain form"
+        )
