@@ -1,6 +1,5 @@
 """Loads the agent classes and functions that an experiment names, and validates calls."""
 
-import inspect
 import sys
 import traceback
 from collections.abc import Callable, Mapping, Sequence
@@ -11,6 +10,7 @@ from typing import Any
 
 from quorate.core.errors import UnknownClass, UsageError
 from quorate.core.system.class_loader import load_class
+from quorate.core.values.typed.type_hints import call_signature
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.model.classes import AgentBaseTypes, inspect_class
 from quorate.hosts.agents.model.envelope import encode_call
@@ -33,7 +33,7 @@ def user_function(name: str, folder: Path) -> Callable[[Any], object]:
     search_first(folder)
     try:
         function = resolve_name(name)
-        inspect.signature(function).bind(None)
+        call_signature(function).bind(None)
     except (Exception, SystemExit) as error:
         raise UsageError(
             f'{name!r} must name a function of one argument, as "module:function" '
@@ -79,7 +79,7 @@ def check_call(cls: type[Agent], name: str, args: Sequence[Any], kwargs: Mapping
     if method.streams:
         raise UsageError(f"{what} streams its result: call a method that returns one")
     try:
-        inspect.signature(method.durable or method.function).bind(None, *args, **kwargs)
+        call_signature(method.durable or method.function).bind(None, *args, **kwargs)
     except TypeError as error:
         raise UsageError(f"`args` and `kwargs` do not fit {what}: {error}") from error
     encode_call(tuple(args), dict(kwargs), what)

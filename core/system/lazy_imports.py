@@ -5,8 +5,10 @@ another release, after a deploy has replaced the files.
 """
 
 import sys
+from contextlib import suppress
 from types import LazyImportType
 from typing import Final
+lazy from pkgutil import resolve_name
 
 _ON_DEMAND: Final = (
     *("quorate.__main__", "quorate.bench", "quorate.chaos"),
@@ -32,6 +34,24 @@ def load_deferred_imports() -> None:
     """Do what ordinary imports would have done by now, if all imports are lazy."""
     if sys.get_lazy_imports() == "all":
         resolve_lazy_imports()
+
+
+def load_lazily_imported(name: str) -> bool:
+    """Resolve the program's lazy imports that may lead to a class. Returns whether there are any.
+
+    Python would load the class only when an `except` clause names it, which is too late for an
+    exception that was rebuilt without it.
+
+    Args:
+        name: The qualified name of the class, with its module.
+    """
+    parts = name.split(".")
+    paths = {".".join(parts[:end]) for end in range(1, len(parts) + 1)}
+    wanted = [one for one in set(sys.lazy_modules) if one in paths or one.endswith(f".{parts[-1]}")]
+    for path in sorted(wanted):
+        with suppress(Exception):  # the program gets this error when it uses the name
+            resolve_name(path)
+    return bool(wanted)
 
 
 def loaded_value(value: object) -> object:

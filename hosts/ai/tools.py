@@ -7,6 +7,7 @@ call uses its step's ID as the request ID, so the agent handles it once even if 
 import inspect
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from types import SimpleNamespace
 from typing import Any, Final, get_type_hints
 
 from pydantic_ai import Tool
@@ -15,6 +16,8 @@ from pydantic_ai.tools import ToolAnnotations
 
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import AgentError, UsageError
+from quorate.core.values import typed
+from quorate.core.values.typed.type_hints import call_signature, function_hints
 from quorate.hosts.agents.model.durable import DURABLE, fitting_id, request_id
 from quorate.hosts.agents.model.hooks import OPTIONS
 from quorate.hosts.ai.public_errors import tool_failure
@@ -94,8 +97,25 @@ def as_tool(
         except AgentError as error:
             raise ToolFailed(tool_failure(error)) from error
 
-    whole = inspect.signature(function)
-    vars(call)["__signature__"] = whole.replace(parameters=list(whole.parameters.values())[1:])
-    call.__annotations__ = get_type_hints(function, include_extras=True)
+    whole = call_signature(function)
+    parameters = list(whole.parameters.values())[1:]
+    vars(call)["__signature__"] = whole.replace(parameters=parameters)
+    call.__annotations__ = _annotations(function, method)
     call.__doc__ = function.__doc__
     return Tool(call, name=method, takes_ctx=False, annotations=annotations)
+
+
+def _annotations(function: Callable[..., Any], method: str) -> dict[str, Any]:
+    """Return the types from which the schema of a tool is made. Raises `UsageError`."""
+    annotations: dict[str, Any] = {}
+    for name, hint in function_hints(function).items():
+        reader = typed.reader(hint)
+        if reader is None or not reader.unresolved:
+            annotations[name] = hint.evaluated().annotation
+        elif name != "return":
+            raise UsageError(
+                f"the tool {method!r} has a parameter of the type {reader.unresolved[0]!r}, which "
+                "does not exist at run time: import it outside of `if TYPE_CHECKING:`"
+            )
+    holder = SimpleNamespace(__annotations__=annotations)  # evaluates the strings inside them
+    return get_type_hints(holder, inspect.unwrap(function).__globals__, include_extras=True)

@@ -9,6 +9,7 @@ from types import BuiltinFunctionType, MemberDescriptorType
 from typing import Any, Final, TypeGuard, cast
 
 from quorate.core.errors import AgentError, QuorateError
+from quorate.core.system.lazy_imports import load_lazily_imported
 from quorate.core.telemetry.usage_warnings import is_library, warn_once
 from quorate.core.values import codec, typed
 from quorate.core.values.typed.type_hints import class_hints, function_hints
@@ -143,8 +144,8 @@ def new_validation_error(kind: Any, title: str, lines: Iterable[list[Any]]) -> A
 # --------------------------------------------------------------------------------------------------
 # Names the classes of an exception, and finds them again in the receiving process.
 #
-# Invariants: a name from a peer or a journal never causes an import, and no constructor or
-# `__init_subclass__` of the program runs to rebuild an exception.
+# Invariants: a name from a peer or a journal imports only what the program has imported lazily, and
+# no constructor or `__init_subclass__` of the program runs to rebuild an exception.
 
 CLASSES_MAX: Final = 32
 """How many of an exception's classes are named."""
@@ -175,7 +176,7 @@ def find_classes(names: Sequence[str], base: type[QuorateError]) -> list[type[Ex
     """
     found: list[type[Exception]] = [Exception]
     for name in reversed(names[:CLASSES_MAX]):
-        kind = _by_name(name)
+        kind = _by_name(name) or (_by_name(name) if load_lazily_imported(name) else None)
         found += [kind] if kind is not None and kind not in found else _by_descent(name, found)
     return [
         one

@@ -197,6 +197,7 @@ def check(value: object, wanted: Any, what: str) -> None:
 
 
 def _wrong_type(wanted: object, what: str, error: ValueError) -> WrongType:
+    wanted = wanted.evaluated().annotation if isinstance(wanted, Hint) else wanted
     return WrongType(f"{what} is not a valid {getattr(wanted, '__name__', str(wanted))}: {error}")
 
 
@@ -223,7 +224,7 @@ def _reader_of_type(wanted: Any) -> Reader:
 def _cached_reader(wanted: Any) -> Reader:
     if isinstance(wanted, str):  # never evaluate a string of unknown origin
         return Reader(deserialize.instance(None, "type= takes a type, not its name"))
-    return _compile(Hint(wanted, Scope()), for_call=False)
+    return _compile(wanted if isinstance(wanted, Hint) else Hint(wanted, Scope()), for_call=False)
 
 
 def _compile(hint: Hint, *, for_call: bool) -> Reader:
@@ -231,8 +232,9 @@ def _compile(hint: Hint, *, for_call: bool) -> Reader:
     try:
         compiled = compiler.compile(hint)
     except Exception as error:  # an annotation may be anything
-        refuse = deserialize.instance(None, f"the annotation is not supported ({error!r:.200})")
-        return Reader(refuse, converts=False, is_vague=True)
+        reason = f"the annotation is not supported ({error!r:.200})"
+        refuse = deserialize.Unknown(reason) if for_call else deserialize.instance(None, reason)
+        return Reader(refuse, is_vague=True)
     converts, unresolved = compiler.converts, tuple(compiler.unresolved)
     omits_enums = compiler.has_any and not compiler.may_have_enum
     are_exact = exact_check(hint)

@@ -5,6 +5,7 @@ import typing
 from collections import Counter, abc
 from datetime import time
 from enum import Enum
+from functools import partial
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, NewType, Self, TypeVar, get_args, get_origin
 
@@ -21,9 +22,11 @@ from quorate.core.values.typed.type_hints import (
     Unresolved,
     bound,
     class_hints,
+    container_hint,
     deferred,
     is_special_form,
     scope_of,
+    tuple_items,
 )
 from quorate.core.values.typed.zones import with_zoned_times
 from quorate.core.values.value_checks import (
@@ -41,7 +44,7 @@ class Compiler:
 
     Args:
         for_call: The annotation is that of a parameter or a result. Values of types that cannot be
-            rebuilt are then passed on as they are, instead of being refused.
+            rebuilt are then passed on as they are, except for a dict that may stand for an object.
     """
 
     def __init__(self, *, for_call: bool) -> None:
@@ -120,17 +123,27 @@ class Compiler:
             variables = bound(origin, get_args(annotation), scope)
             hint = Hint(deferred(origin, "__value__"), scope_of(origin, variables))
             return self._once(_key(origin, variables), hint, lambda: self.compile(hint))
-        return self._unknown(origin)
+        return self._unknown(origin, Hint(annotation, scope))
 
-    def _unknown(self, kind: Any) -> Read:
+    def _unknown(self, kind: Any, hint: Hint) -> Read:
         self._beyond_msgspec += 1
         self.is_vague = True
         name = getattr(kind, "__name__", repr(kind))
         reason = f"a {name} cannot be rebuilt from plain values"
         if isinstance(kind, Unresolved):
             self.unresolved.append(name)
-            reason = f"the name {name!r} does not exist at run time: define it at module level"
-        return deserialize.unknown if self._for_call else deserialize.instance(kind, reason)
+            reason = (
+                f"the name {name!r} does not exist at run time: define or import it at module "
+                "level, outside of `if TYPE_CHECKING:`"
+            )
+        if not self._for_call:
+            return deserialize.instance(kind, reason)
+        inner = Compiler(for_call=True)
+        for argument in () if isinstance(kind, Unresolved) else get_args(hint.annotation):
+            inner.compile(Hint(argument, hint.scope))
+        may_mean_object = inner.converts or isinstance(kind, Unresolved)
+        self.converts |= may_mean_object
+        return deserialize.Unknown(reason if may_mean_object else "")
 
     def _annotated(self, arguments: tuple[Any, ...], scope: Scope) -> Read:
         inner, *notes = arguments
@@ -168,27 +181,26 @@ class Compiler:
         if is_typed_dict or is_named_tuple or dataclasses.is_dataclass(kind):
             self.converts |= not is_typed_dict
             variables = bound(kind, get_args(annotation), scope)
-            build = self._typed_dict if is_typed_dict else self._dataclass
-            build = self._named_tuple if is_named_tuple else build
+            build = self._named_tuple if is_named_tuple else self._dataclass
+            if is_typed_dict:
+                build = partial(self._typed_dict, scope_of(kind, variables))
             key, hint = _key(kind, variables), Hint(annotation, scope)
             return self._once(key, hint, lambda: build(kind, class_hints(kind, variables)))
-        return self._container(kind, annotation, scope) or self._leaf(kind, annotation)
+        return self._container(kind, annotation, scope) or self._leaf(kind, annotation, scope)
 
     def _container(self, kind: type[Any], annotation: Any, scope: Scope) -> Read | None:
         hint = Hint(annotation, scope)
         if kind is tuple:
             self.converts = True
-            arguments = get_args(annotation)
-            if not hasattr(annotation, "__args__") or arguments[1:] == (...,):
-                return deserialize.collection(tuple, self.compile(hint.argument(0)))
-            items = [self.compile(Hint(one, scope)) for one in arguments]
-            return deserialize.row(lambda *parts: parts, items, len(items))
+            return self._tuple(hint)
         if kind in _SETS:
             self.converts = True
             return deserialize.collection(_SETS[kind], self.compile(hint.argument(0)))
         if kind in _SEQUENCES:
             self._beyond_msgspec += 1  # it would turn a tuple into a list
             return deserialize.collection(None, self.compile(hint.argument(0)))
+        if hasattr(kind, "__orig_bases__"):
+            hint = container_hint(hint, kind)
         if kind is abc.MutableSequence or issubclass(kind, list):
             return deserialize.collection(list, self.compile(hint.argument(0)))
         if kind in (abc.Mapping, abc.MutableMapping) or issubclass(kind, dict | frozendict):
@@ -198,7 +210,19 @@ class Compiler:
             return deserialize.mapping(make, self.compile(hint.argument(0)), self.compile(item))
         return None
 
-    def _leaf(self, kind: type[Any], annotation: Any) -> Read:
+    def _tuple(self, hint: Hint) -> Read:
+        items = tuple_items(hint)
+        reads = [self.compile(item) for item, _ in items]
+        if [item.annotation for item, _ in items] != list(get_args(hint.annotation)[: len(items)]):
+            self._beyond_msgspec += 1  # it knows no unpacking
+        repeated = next((at for at, (_, repeats) in enumerate(items) if repeats), None)
+        if repeated is None:
+            return deserialize.row(lambda *parts: parts, reads, len(reads))
+        if len(reads) == 1:
+            return deserialize.collection(tuple, reads[0])
+        return deserialize.variadic_row(reads, repeated)
+
+    def _leaf(self, kind: type[Any], annotation: Any, scope: Scope) -> Read:
         # `EmailStr` and the like only mark a plain value, and have no instances of their own.
         if is_pydantic(kind) and kind.__init__ is not object.__init__:
             self.converts = self.may_have_enum = True
@@ -215,9 +239,9 @@ class Compiler:
         for base in (str, int, float, bytes):
             if issubclass(kind, base):
                 return deserialize.native(base)
-        return self._unknown(kind)
+        return self._unknown(kind, Hint(annotation, scope))
 
-    def _typed_dict(self, kind: Any, hints: dict[str, Hint]) -> Read:
+    def _typed_dict(self, scope: Scope, kind: Any, hints: dict[str, Hint]) -> Read:
         required = set[str](kind.__required_keys__)
         for name, hint in hints.items():  # `typing` misses these in annotations that are strings
             annotation = hint.evaluated().annotation
@@ -226,7 +250,10 @@ class Compiler:
             elif is_special_form(annotation, "Required"):
                 required.add(name)
         items = {name: self.compile(hint) for name, hint in hints.items()}
-        return deserialize.typed_dict(items, sorted(required))
+        extra = getattr(kind, "__extra_items__", typing.NoExtraItems)
+        has_extra = type(extra) is not type(typing.NoExtraItems) and extra is not typing.Never
+        others = self.compile(Hint(extra, scope)) if has_extra else None
+        return deserialize.typed_dict(items, sorted(required), others)
 
     def _named_tuple(self, kind: Any, hints: dict[str, Hint]) -> Read:
         items = [self.compile(hints.get(name, Hint(Any, Scope()))) for name in kind._fields]

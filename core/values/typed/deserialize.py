@@ -10,7 +10,7 @@ import msgspec
 
 from quorate.core.values.typed import pydantic_support
 from quorate.core.values.typed.exact_types import class_check
-from quorate.core.values.typed.round_trip import KEPT
+from quorate.core.values.typed.round_trip import KEPT, class_of
 from quorate.core.values.typed.serialize import flatten, is_same, read_pydantic
 from quorate.core.values.value_checks import (
     is_model,
@@ -58,9 +58,22 @@ def unchanged(value: Any, memo: Memo) -> Any:
     return value
 
 
-def unknown(value: Any, memo: Memo) -> Any:
-    """Like `unchanged`, for a type that nothing is known about. A union tries it last."""
-    return value
+@dataclasses.dataclass
+class Unknown:
+    """Passes on the values of a type that cannot be rebuilt. A union tries it last."""
+
+    refusal: str
+    """If set, it refuses a value with a dict, which may be the plain form of an object."""
+
+    def __call__(self, value: Any, memo: Memo) -> Any:
+        if self.refusal and _has_dict(value):
+            raise Mismatch(self.refusal)
+        return value
+
+
+def _has_dict(plain: Any) -> bool:
+    kind = class_of(plain)
+    return kind is dict or (kind in (list, tuple) and any(map(_has_dict, plain)))
 
 
 def instance(kind: Any, reason: str) -> Read:
@@ -152,6 +165,18 @@ def row(make: Callable[..., Any], items: Sequence[Read], required: int) -> Read:
     return read
 
 
+def variadic_row(items: Sequence[Read], repeated: int) -> Read:
+    """Read a tuple in which the item at the index `repeated` occurs any number of times."""
+    before, after = items[:repeated], items[repeated + 1 :]
+
+    def read(value: Any, memo: Memo) -> Any:
+        _expect(value, (list, tuple), "array")
+        reads = [*before, *[items[repeated]] * (len(value) - len(items) + 1), *after]
+        return row(lambda *parts: parts, reads, len(reads))(value, memo)
+
+    return read
+
+
 def mapping(make: Any, key: Read, item: Read) -> Read:
     """Read a dict or a frozendict."""
 
@@ -177,11 +202,13 @@ def _fields(
     return {name: _at(one, value[name], memo, name) for name, one in items.items() if name in value}
 
 
-def typed_dict(items: Mapping[str, Read], required: Collection[str]) -> Read:
-    """Read a `TypedDict`. Keys that it does not declare are kept."""
+def typed_dict(items: Mapping[str, Read], required: Collection[str], others: Read | None) -> Read:
+    """Read a `TypedDict`. Keys that it does not declare are kept, and are read with `others`."""
 
     def read(value: Any, memo: Memo) -> Any:
         declared = _fields(value, memo, items, required)
+        if others is not None:
+            declared |= _fields(value, memo, dict.fromkeys(value.keys() - items, others), ())
         return {**value, **declared}
 
     return read
@@ -245,7 +272,8 @@ def union(members: Sequence[Read], name: str, *, prefer_plain: bool) -> Read:
 
     `prefer_plain`: where the value fits both as it is and as a declared type, leave it as it is.
     """
-    known = [member for member in members if member is not unknown]
+    known = [member for member in members if not isinstance(member, Unknown)]
+    unknown = [member for member in members if isinstance(member, Unknown)]
 
     def choose(value: Any, memo: Memo) -> Any:
         results: list[Any] = []
@@ -257,8 +285,9 @@ def union(members: Sequence[Read], name: str, *, prefer_plain: bool) -> Read:
                 raise
             except Mismatch as error:
                 errors.append(error)
-        if len(known) < len(members):
-            results = [one for one in results if _fit(one, value) == _EXACT] or [value]
+        if unknown:
+            results = [one for one in results if _fit(one, value) == _EXACT]
+            results = results or [member(value, memo) for member in unknown][:1]
         if not results:
             reasons = "; ".join(f"{error!s:.200}" for error in errors)
             raise Mismatch(f"Expected `{name}` ({reasons})")

@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
-from types import CellType, FunctionType
+from types import CellType, FunctionType, GenericAlias
 from typing import Any, Final, ForwardRef, NamedTuple, cast, get_args, get_origin
 
 _TYPING_NAMES: Final[list[str]] = vars(typing)["__all__"]
@@ -40,8 +40,8 @@ class Unresolved(type):
             raise AttributeError(name)
         return unresolved(f"{cls.__name__}.{name}")
 
-    def __getitem__(cls, _: object) -> Any:
-        return cls
+    def __getitem__(cls, arguments: Any) -> Any:
+        return GenericAlias(cls, arguments)  # a handler's `Message[Order]` needs only `Order`
 
 
 def unresolved(name: str) -> Any:
@@ -125,10 +125,52 @@ def scope_of(defined: Any, variables: Mapping[Any, Hint]) -> Scope:
 def bound(generic: Any, arguments: tuple[Any, ...], scope: Scope) -> dict[Any, Hint]:
     """Pair the type variables of a generic class or alias with arguments written in `scope`."""
     variables: dict[Any, Hint] = {}
-    for name, given in zip(getattr(generic, "__parameters__", ()), arguments, strict=False):
-        outer = scope.variables.get(given) if isinstance(given, typing.TypeVar) else None
-        variables[name] = outer or Hint(given, scope)
+    parameters = getattr(generic, "__parameters__", ())
+    given = list(arguments)
+    for at, written in enumerate(parameters):
+        name = get_args(written)[0] if is_special_form(written, "Unpack") else written
+        if isinstance(name, typing.TypeVarTuple) and arguments:
+            count = len(given) - len(parameters[at + 1 :])
+            variables[name] = Hint(GenericAlias(tuple, tuple(given[:count])), scope)
+            del given[:count]
+        elif given:
+            argument = given.pop(0)
+            outer = scope.variables.get(argument) if isinstance(argument, typing.TypeVar) else None
+            variables[name] = outer or Hint(argument, scope)
+        elif isinstance(name, typing.TypeVar) and name.has_default():
+            variables[name] = Hint(deferred(name, "__default__"), scope_of(generic, {**variables}))
     return variables
+
+
+def tuple_items(hint: Hint) -> list[tuple[Hint, bool]]:
+    """Return the item types of a tuple type, each with whether it repeats."""
+    annotation, scope = hint = hint.evaluated()
+    arguments = get_args(annotation)
+    if not hasattr(annotation, "__args__") or arguments[1:] == (...,):
+        return [(hint.argument(0), True)]
+    items: list[tuple[Hint, bool]] = []
+    for argument in arguments:
+        item = Hint(argument, scope).evaluated()
+        if is_special_form(item.annotation, "Unpack"):
+            inner = item.argument(0)
+            items += tuple_items(inner.scope.variables.get(inner.annotation, inner))
+        elif getattr(item.annotation, "__unpacked__", False) is True:
+            items += tuple_items(item)
+        else:
+            items.append((Hint(argument, scope), False))
+    return items
+
+
+def container_hint(hint: Hint, cls: type[Any]) -> Hint:
+    """Return the base `list[Order]` for a subclass of it, and the hint itself for other classes."""
+    scopes = class_scopes(cls, bound(cls, get_args(hint.annotation), hint.scope))
+    for one in cls.__mro__:
+        for base in vars(one).get("__orig_bases__", ()):
+            origin = get_origin(base)
+            is_container = isinstance(origin, type) and issubclass(origin, (list, dict))
+            if is_container and "__orig_bases__" not in vars(cast(object, origin)):
+                return Hint(base, scopes[one])
+    return hint
 
 
 def class_scopes(cls: type[Any], variables: Mapping[Any, Hint]) -> dict[type[Any], Scope]:

@@ -125,9 +125,9 @@ def handler_signature(method: Callable[..., Any], what: str, owner: type[Any]) -
 
 
 def value_type_of(handler: Callable[..., Any]) -> Any:
-    """Return `T` for a function of a `Message[T]`, or None if `T` needs no conversion."""
+    """Return the hint `T` for a function of a `Message[T]`, or None if `T` needs no conversion."""
     with suppress(Exception):  # some callables have no signature or annotation
         hint = function_hints(handler)[next(iter(call_signature(handler).parameters))].argument(0)
         if (reader := typed.reader(hint)) and reader.converts:
-            return hint.evaluated().annotation
+            return hint  # with its scope, in which nested strings are evaluated
     return None
