@@ -103,7 +103,7 @@ def check_name(name: str) -> str:
         or len(name.encode()) > CACHE_NAME_BYTES_MAX
     ):
         raise UsageError(f"a cache's name is 1 to {CACHE_NAME_BYTES_MAX} printable bytes: {name!r}")
-    return name
+    return str.__str__(name)
 
 
 def check_key(key: object) -> str:

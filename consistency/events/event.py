@@ -187,7 +187,7 @@ def check_log_name(name: object) -> str:
         raise UsageError(f"a log's name must be a non-empty string without NUL, not {name!r:.80}")
     if len(value_checks.check_text(name, "a log's name").encode()) > NAME_BYTES_MAX:
         raise LimitExceeded(f"a log's name has at most {NAME_BYTES_MAX} bytes")
-    return name
+    return str.__str__(name)
 
 
 def check_text(name: str, value: object) -> str | None:

@@ -43,7 +43,7 @@ def check_store_name(name: object) -> str:
         raise ConfigError(f"a store's name must be a non-empty printable string, not {name!r}")
     if len(name.encode()) > STORE_NAME_BYTES_MAX:
         raise ConfigError(f"store {name!r}: the name has over {STORE_NAME_BYTES_MAX} bytes")
-    return name
+    return str.__str__(name)
 
 
 def check_key(key: object) -> str:
@@ -59,7 +59,7 @@ def check_key(key: object) -> str:
             raise LimitExceeded(
                 f"key {key[:40]!r}... has {size_bytes} bytes; at most {KEY_BYTES_MAX} are allowed"
             )
-    return key
+    return key if type(key) is str else str.__str__(key)
 
 
 @dataclass(frozen=True, slots=True)

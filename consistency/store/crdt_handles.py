@@ -417,10 +417,10 @@ class OrMap(Handle):
     kind = "or_map"
     empty: Any = {}  # noqa: RUF012 - copied when given out
 
-    def _field(self, field: str, handle: type[Any]) -> Any:
-        if type(field) is not str or not field:
+    def _field(self, field: object, handle: type[Any]) -> Any:
+        if not isinstance(field, str) or not field:
             raise UsageError(f"a map field must be a non-empty string, not {field!r}")
-        return handle(self._store, self._stored_key, (*self._fields, field))
+        return handle(self._store, self._stored_key, (*self._fields, str.__str__(field)))
 
     def __getitem__(self, field: str) -> LwwRegister:
         """Return the field as a last-write-wins register: `await cart["title"].set("x")`."""

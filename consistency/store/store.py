@@ -173,7 +173,7 @@ class Store[V = Any](PublicApi, TypedKeys):
             return await perform(Effect("put", self._resource, (key, value), options, self.put))
         if acting_instance.get():
             refuse_if_replaced()
-        check_key(key)
+        key = check_key(key)
         data = encode_for_key(value, self._what, key)
         if self._usual and self._parts.agreed and (not options or OPTION_NAMES.issuperset(options)):
             level = options.get("consistency") or self._level
@@ -235,6 +235,7 @@ class Store[V = Any](PublicApi, TypedKeys):
             Unavailable: The update was not acknowledged. The error's `outcome` says whether it may
                 have been applied.
         """
+        key = check_key(key)
         has_timeout = options.get("timeout") is not None
 
         def write(writes: Writes, asked: UpdateRequest) -> Awaitable[Receipt]:
@@ -242,7 +243,7 @@ class Store[V = Any](PublicApi, TypedKeys):
             modify = partial(modified, fn, default, self._kind, self._describe(key))
             return writes.update(key, modify, asked)
 
-        return await self._write(check_key(key), options, write, lambda: "update")
+        return await self._write(key, options, write, lambda: "update")
 
     @write("delete")
     async def delete(self, key: str, **options: Unpack[UpdateOptions]) -> Receipt:
@@ -259,6 +260,7 @@ class Store[V = Any](PublicApi, TypedKeys):
             Unavailable: The update was not acknowledged. The error's `outcome` says whether it may
                 have been applied.
         """
+        key = check_key(key)
         forget_unread(self._what, key)
         options = await self._ready(options)
         state = self._core.crdt(key)
@@ -314,6 +316,7 @@ class Store[V = Any](PublicApi, TypedKeys):
             Unavailable: The update was not acknowledged. The error's `outcome` says whether it may
                 have been applied.
         """
+        key = check_key(key)
         data = encode_for_key(value, self._what, key)
         if not is_int(version):
             raise UsageError(f"version= must be an int of 0 or more, not {version!r}")
@@ -325,7 +328,7 @@ class Store[V = Any](PublicApi, TypedKeys):
             "retry": retry,
         }
         return await self._write(
-            check_key(key),
+            key,
             options,
             lambda writes, asked: writes.cas(key, data, version, asked),
             lambda: [codec.canonical(data), version],
@@ -361,9 +364,10 @@ class Store[V = Any](PublicApi, TypedKeys):
                 have been applied.
         """
 
+        key = check_key(key)
+
         async def attempt(left_s: float) -> Receipt:
             how: UpdateOptions = {"consistency": "strong", "timeout": left_s, "session": session}
-            check_key(key)
             return await self._write(key, how, lambda writes, asked: writes.promote(key, asked))
 
         with write_in_flight():
@@ -396,7 +400,7 @@ class Store[V = Any](PublicApi, TypedKeys):
             content = key, kind, op, args
             return await perform(Effect("operate", self._resource, content, options, self.operate))
         refuse_if_replaced()
-        check_key(key)
+        key = check_key(key)
         if self._usual and self._parts.agreed and (not options or OPTION_NAMES.issuperset(options)):
             level = options.get("consistency") or self._crdt_level
             if started := self._direct.operate(key, kind, op, args, level, options.get("timeout")):
@@ -797,7 +801,7 @@ class Store[V = Any](PublicApi, TypedKeys):
         among: Among = None,
         needs_version: bool = False,
     ) -> ReadResult:
-        check_key(key)
+        key = check_key(key)
         asked = wanted_read(self._core, self._defaults, key, options, crdt=crdt)
         await self._ready(options)
         core = self._core  # another call may bind this handle to a successor meanwhile

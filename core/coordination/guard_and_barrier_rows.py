@@ -27,6 +27,7 @@ from quorate.core.machine import argument_checks, commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.values import codec
+from quorate.core.values.value_checks import check_text
 
 LIMITS: Final = "quorate.limits"
 BREAKERS: Final = "quorate.breakers"
@@ -48,6 +49,7 @@ class Row(NamedTuple):
 
 def check_name(kind: str, name: str) -> str:
     """Return the name, or raise `UsageError` if it is invalid."""
+    name = check_text(name, f"the name of a {kind}")
     argument_checks.text(f"name of a {kind}", name, NAME_BYTES_MAX)
     if "\0" in name:
         raise UsageError(f"the name of a {kind} must not contain the character NUL")

@@ -166,7 +166,7 @@ class KV:
             options: dict[str, Any] = {"ttl": ttl, "lease": lease, "timeout": timeout}
             options |= {"request_id": request_id, "retry": retry}
             return await perform(Effect("put", self._resource, (key, value), options, self.put))
-        check_text(key)
+        key = check_text(key)
         encoded = encode_for_key(value, self._ns, key)
         size_bytes = len(encoded) + len(key)
         is_plain = (
@@ -249,7 +249,8 @@ class KV:
             CompareFailed: The key does not have `version`.
             Unavailable: The cluster did not confirm the write. See the error's `outcome`.
         """
-        forget_unread(self._ns, check_text(key))
+        key = check_text(key)
+        forget_unread(self._ns, key)
         command = commands.delete(key, self._ns, version=-1 if version is None else version)
         with write_in_flight():
             index, term, answer = await self._write(
@@ -284,7 +285,8 @@ class KV:
         Raises:
             Unavailable: The cluster did not confirm a batch. Earlier batches remain deleted.
         """
-        forget_unread(self._ns, check_text(prefix, "a prefix"), is_prefix=True)
+        prefix = check_text(prefix, "a prefix")
+        forget_unread(self._ns, prefix, is_prefix=True)
         command = commands.delete_prefix(prefix, self._ns)
         deleted = step = 0
         with write_in_flight(), OutcomeTracker() as outcome:
@@ -341,7 +343,7 @@ class KV:
             LeaseExpired: `lease` has ended.
             Unavailable: The cluster did not confirm the write. See the error's `outcome`.
         """
-        check_text(key)
+        key = check_text(key)
         conditions = [version is not None, revision is not None, expected is not ...]
         if sum(conditions) != 1:
             raise UsageError("cas needs exactly one of version=, revision=, expected=")
@@ -541,7 +543,7 @@ class KV:
         Raises:
             UsageError: `key` is not a string, or `block` is out of range.
         """
-        check_text(key)
+        key = check_text(key)
         return Numbers(self._group, lambda by, s: self.increment(key, by, timeout=s), block)
 
     @write("txn")

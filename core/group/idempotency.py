@@ -88,7 +88,7 @@ def key_of(scope: str, request_id: str) -> bytes:
 
 def check_request_id(request_id: object) -> str:
     """Return the request ID, or raise `UsageError` if it is invalid."""
-    if type(request_id) is not str or not 0 < len(request_id) <= REQUEST_ID_CHARS_MAX:
+    if not isinstance(request_id, str) or not 0 < len(request_id) <= REQUEST_ID_CHARS_MAX:
         raise UsageError(
             f"a request id must be a string of 1 to {REQUEST_ID_CHARS_MAX} characters, not "
             f"{request_id!r:.60}"

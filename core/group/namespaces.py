@@ -35,7 +35,7 @@ def check_namespace(name: object, *, reserved: bool = False) -> str:
             "does not start with 'quorate.', 's:', 'e:' or 'c:'. To reach keys that your program "
             "already keeps there, pass reserved=True on a host"
         )
-    return name
+    return str.__str__(name)
 
 
 def namespace_resource(namespace: str) -> Resource:

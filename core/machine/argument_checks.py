@@ -1,5 +1,6 @@
 """Validators for single arguments of commands. Each raises `UsageError` or `LimitExceeded`."""
 
+from enum import StrEnum
 from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded, UsageError
@@ -13,7 +14,7 @@ SHARD_SEPARATOR: Final = "#"
 
 
 def text(what: str, value: Any, bytes_max: int, bytes_min: int = 1) -> None:
-    if type(value) is not str:
+    if type(value) is not str and not isinstance(value, StrEnum):  # it is encoded as its value
         raise UsageError(f"the {what} must be a str, not {type(value).__name__}")
     try:
         size_bytes = len(value.encode())

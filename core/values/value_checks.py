@@ -81,9 +81,9 @@ def are_simple(values: tuple[object, ...]) -> bool:
 
 
 def check_text(text: object, what: str = "a key") -> str:
-    """Return `text`, or raise `UsageError` if it is not a string that UTF-8 can encode.
+    """Return `text` as a plain `str`, or raise `UsageError` unless UTF-8 can encode it.
 
-    The length is checked where the string is stored.
+    A member of an enum of strings becomes its value. The length is checked where it is stored.
     """
     if type(text) is str and text.isascii():
         return text
@@ -93,7 +93,7 @@ def check_text(text: object, what: str = "a key") -> str:
         text.encode()
     except UnicodeEncodeError as error:
         raise UsageError(f"{what} is not valid Unicode: {text[:60]!r}") from error
-    return text
+    return str.__str__(text)
 
 
 def zero_if_passed(delay: Any) -> Any:

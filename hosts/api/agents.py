@@ -33,6 +33,7 @@ from quorate.core.machine import patterns
 from quorate.core.machine.commands import Policy
 from quorate.core.system.fence import unfenced
 from quorate.core.values.typed import UNTYPED
+from quorate.core.values.value_checks import check_text
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter
 from quorate.hosts.agents.messaging.options import check_choice
@@ -261,7 +262,7 @@ class Agents(PublicApi):
             UsageError: An argument is invalid.
             Unavailable: The cluster did not answer in time.
         """
-        check_name(name)
+        name = check_name(name)
         check_link(link, owner)
         check_choice("on_conflict", POLICIES, on_conflict)
         check_choice("on_orphan", ORPHANS, on_orphan)
@@ -361,6 +362,7 @@ class Agents(PublicApi):
                 this agent.
             Unavailable: The cluster did not answer in time.
         """
+        name = check_text(name, "an agent's name")
         return await self._service.stop(
             name, reason, timeout=timeout, request_id=request_id, retry=retry
         )
@@ -417,6 +419,7 @@ class Agents(PublicApi):
             AgentNotFound: The agent does not exist.
             Unavailable: The cluster did not answer in time.
         """
+        name = check_text(name, "an agent's name")
         return await self._service.restart(name, **change)
 
     # --- moving -----------------------------------------------------------------------------------
@@ -449,7 +452,7 @@ class Agents(PublicApi):
             Timeout: The current turn did not finish in time.
             Unavailable: The cluster did not answer in time.
         """
-        check_name(name)
+        name = check_name(name)
         if change.get("timeout") is None:
             change["timeout"] = max(self._service.drain_timeout_s, self._group.seconds(None))
         return await self._service.move(name, to, strategy, **change)
@@ -674,6 +677,7 @@ class Agents(PublicApi):
         Returns:
             The location, or None if this host knows no live agent with the name.
         """
+        name = check_text(name, "an agent's name")
         check_read("agents.look()")
         return self._service.look(name)
 
@@ -697,6 +701,7 @@ class Agents(PublicApi):
             AgentNotFound: The agent does not exist.
             Unavailable: The cluster did not answer in time, and the agent is unknown locally.
         """
+        name = check_text(name, "an agent's name")
 
         async def fetch() -> tuple[Any, ...]:
             return tuple(await self._service.whereis(timeout, name))
@@ -813,6 +818,7 @@ class Agents(PublicApi):
         Returns:
             The events, oldest first, as dicts with `revision`, `what`, `epoch`, `host` and `why`.
         """
+        name = check_text(name, "an agent's name")
         check_read("agents.history()")
         return self._service.history.of(name, limit)
 
@@ -835,6 +841,7 @@ class Agents(PublicApi):
             AgentNotFound: The agent does not exist.
             Unavailable: The agent's host did not answer in time.
         """
+        name = check_text(name, "an agent's name")
         return await self._service.describe(timeout, name)
 
     @recorded
@@ -856,6 +863,7 @@ class Agents(PublicApi):
             AgentNotFound: The agent does not exist.
             Unavailable: The agent's host did not answer in time.
         """
+        name = check_text(name, "an agent's name")
         return await self._service.inspect(timeout, name, limit)
 
     async def update_meta(
@@ -882,6 +890,7 @@ class Agents(PublicApi):
             UsageError: `meta` is too large or cannot be encoded.
             Unavailable: The cluster did not answer in time.
         """
+        name = check_text(name, "an agent's name")
         await self._service.update_meta(
             name, meta, timeout=timeout, request_id=request_id, retry=retry
         )
@@ -928,6 +937,7 @@ class Agents(PublicApi):
         Returns:
             An awaitable that gives the reason, or `"not_found"` if the agent does not exist.
         """
+        name = check_text(name, "an agent's name")
         check_read("agents.monitor()")
         return self._group.own_loop.call(lambda: self._service.ownership.watch_exit(name))
 

@@ -49,7 +49,7 @@ def _version(value: Any) -> int:
 
 
 def _request_id(value: Any) -> str:
-    if type(value) is not str or not value:
+    if not isinstance(value, str) or not value:
         raise UsageError(f"request_id= must be a non-empty string, not {value!r:.60}")
     size_bytes = len(check_text(value, "request_id=").encode())
     if size_bytes > REQUEST_ID_BYTES_MAX:
@@ -57,7 +57,7 @@ def _request_id(value: Any) -> str:
             f"request_id={value[:40]!r}... has {size_bytes} bytes; the limit is "
             f"{REQUEST_ID_BYTES_MAX}"
         )
-    return value
+    return str.__str__(value)
 
 
 CHECKS: Final[dict[str, Callable[[Any], Any]]] = {

@@ -35,7 +35,7 @@ def check_name(name: object) -> str:
             f"the name {name[:40]!r}... has {size_bytes} bytes; the limit is {NAME_BYTES_MAX}: "
             "shorten it"
         )
-    return name
+    return str.__str__(name)
 
 
 def anonymous(host_id: str, number: int) -> str:

@@ -90,7 +90,8 @@ class Reminders(Deliveries):
         wanted = due_times.plan(self.now_ms(), after=after, at=at, every=every)
         if at is not None:
             wanted = wanted._replace(due_ms=max(0, self._group.time.from_wall_ms(wanted.due_ms)))
-        encoded = due_times.encode_data(due_times.check_id(id_), data)
+        id_ = due_times.check_id(id_)
+        encoded = due_times.encode_data(id_, data)
         policy = retry_of(retry)
         present = self._shown(activation.name, id_, turn.marks)
         if present is not None and due_times.stands_already(
@@ -105,7 +106,8 @@ class Reminders(Deliveries):
     async def forget(self, activation: Activation, id_: str) -> None:
         """Cancel a reminder, if it exists, in this turn's commit. Raises `UsageError`."""
         turn = open_turn(activation, "forget()")
-        if self._shown(activation.name, due_times.check_id(id_), turn.marks) is None:
+        id_ = due_times.check_id(id_)
+        if self._shown(activation.name, id_, turn.marks) is None:
             return
         self._mark(turn, ["forget", id_])
 

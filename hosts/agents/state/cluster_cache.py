@@ -21,15 +21,15 @@ class AgentCache:
     def __init__(
         self, cache: Cache, progress: Progress, name: object, options: dict[str, float | None]
     ) -> None:
-        if type(name) is not str or not name or not name.isprintable() or "/" in name:
+        if not isinstance(name, str) or not name or not name.isprintable() or "/" in name:
             raise UsageError(
                 "a cache's name must be a non-empty printable string without a slash, not "
                 f"{name!r:.60}"
             )
-        self.name = name
+        self.name = str.__str__(name)
         self._cache = cache
         self._progress = progress
-        self._prefix = f"{progress.keys.prefix}{name}/"
+        self._prefix = f"{progress.keys.prefix}{self.name}/"
         self._options = {key: value for key, value in options.items() if value is not None}
 
     async def get_or_compute[T](
@@ -115,8 +115,8 @@ class AgentCache:
         """
         return await self._cache.invalidate(self._key(key), timeout=timeout)
 
-    def _key(self, key: str) -> str:
-        if type(key) is not str:
+    def _key(self, key: object) -> str:
+        if not isinstance(key, str):
             raise UsageError(f"a cache's key must be a str, not {type(key).__name__}")
         return self._prefix + key
 

@@ -307,7 +307,7 @@ class AgentLogs:
         """Open a log by name. Raises `UsageError`, `LimitExceeded`."""
         found = self._parts.get(name)
         if found is None:
-            check_log_name(name)
+            name = check_log_name(name)
             if name.startswith("~") or len(name.encode()) > LOG_NAME_BYTES_MAX:
                 raise UsageError(
                     f"a log's name must have at most {LOG_NAME_BYTES_MAX} bytes and must not "

@@ -73,7 +73,7 @@ class Keys:
 
     def full(self, key: object) -> str:
         """Validate a key and add the agent's prefix. Raises `UsageError`."""
-        if type(key) is not str or not key:
+        if not isinstance(key, str) or not key:
             raise UsageError(
                 f"agent {self.agent!r}: a key must be a non-empty string, not {key!r:.60}"
             )
