@@ -966,7 +966,8 @@ class Agents(PublicApi):
         Args:
             name: The name of the topic.
             type: The type of the message values.
-            ttl: Seconds for which messages are retained. A new topic defaults to 7 days.
+            ttl: Seconds for which messages are retained. By default, only finished messages
+                expire, after 7 days.
             messages_max: The number of messages to retain. A new topic defaults to 100,000.
             bytes_max: The total size to retain. A new topic defaults to 64 MiB.
 

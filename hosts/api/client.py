@@ -387,7 +387,8 @@ class Client(ABC):
         Args:
             name: The name of the topic.
             type: The type of the messages' values.
-            ttl: Seconds for which messages are kept, one week for a new topic.
+            ttl: Seconds for which messages are kept. By default, only finished messages expire,
+                after 7 days.
             messages_max: The maximum number of kept messages, 100,000 for a new topic.
             bytes_max: The maximum size of the kept messages, 64 MiB for a new topic.
 

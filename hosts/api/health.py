@@ -9,7 +9,7 @@ from typing import Any, Final, Literal, NamedTuple
 from quorate.core.machine.limits import REQUESTS_CROWDED_RATIO
 from quorate.core.raft.slow_member import SLOW_SYNC_S
 from quorate.hosts.api.partition_view import HEARD_S, is_heard
-from quorate.hosts.topics import backlog
+from quorate.hosts.topics import backlog, rows
 from quorate.hosts.topics.backlog import Backlog
 
 # --------------------------------------------------------------------------------------------------
@@ -36,6 +36,7 @@ class Findings:
     missing_stages: Sequence[tuple[str, str | int]] = ()
     """See `JobReads.missing_stages`."""
     backlogs: dict[str, Backlog] = field(default_factory=dict)
+    old_backlogs: Sequence[tuple[str, Backlog]] = ()
     unserved: list[dict[str, Any]] = field(default_factory=list)
     """See `QueueActivity.unserved`."""
     tried: set[tuple[str, str]] = field(default_factory=set)
@@ -273,6 +274,7 @@ KINDS: Final = (
     "journal_full",
     "queue_unserved",
     "topic_backlog",
+    "topic_old_messages",
     "messages_deleted",
 )
 NETWORK: Final = (
@@ -325,7 +327,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
             problems.append(DetectedProblem("paused", [], what, remedy))
         else:
             problems += _of_queues(found.unserved)
-            problems += _of_topics(found.backlogs)
+            problems += _of_topics(found)
             for queue, stage in found.missing_stages[:QUEUES_SHOWN]:
                 what = f"jobs of pipeline {queue!r} wait for the removed or moved stage {stage!r}"
                 remedy = "Run a worker with the earlier stages until they are done, or cancel them."
@@ -694,12 +696,16 @@ def _examples(runs: Sequence[dict[str, str]], count: int) -> str:
     return ", ".join(reasons) + (" and others" if count > len(reasons) else "")
 
 
-def _of_topics(backlogs: dict[str, Backlog]) -> Iterator[DetectedProblem]:
-    for topic, (share, group, _) in backlogs.items():
-        state = "refuses publishes" if share >= backlog.FULL_SHARE else "is more than half full"
-        more = f"it keeps the messages that group {group!r} has not read"
-        remedy = backlog.remedy(topic, group)
-        yield DetectedProblem("topic_backlog", [], f"topic {topic!r} {state}", remedy, more)
+def _of_topics(found: Findings) -> Iterator[DetectedProblem]:
+    for topic, large in found.backlogs.items():
+        state = (
+            "refuses publishes" if large.share >= backlog.FULL_SHARE else "is more than half full"
+        )
+        what = f"topic {topic!r} {state}"
+        yield DetectedProblem("topic_backlog", [], what, large.remedy, f"it keeps the {large.text}")
+    for topic, old in found.old_backlogs:
+        what = f"topic {topic!r} has kept {old.text} for over {_span(rows.KEPT['ttl'])}"
+        yield DetectedProblem("topic_old_messages", [], what, old.remedy)
 
 
 def _of_queues(unserved: Sequence[dict[str, Any]]) -> Iterator[DetectedProblem]:

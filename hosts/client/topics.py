@@ -86,6 +86,12 @@ class RemoteTopicService:
     def _cursor(self, after: int | str | None) -> Any:
         return rows.behind(self._link.revision) if after is None else after
 
+    async def discard(self, topic: TopicRef, timeout: float | None, id_: str) -> bool:
+        reply = await request(
+            self._transport, "topics.discard", timeout, writes=True, name=topic.name, id=id_
+        )
+        return reply["discarded"]
+
     async def purge(self, topic: TopicRef, timeout: float | None) -> int:
         reply = await request(
             self._transport, "topics.purge", timeout, writes=True, name=topic.name

@@ -90,7 +90,7 @@ def _show_topics(body: Any, args: object) -> str:
     response=Topics,
 )
 async def list_topics(call: Call, request: PageRequest) -> Object:
-    """List the topics that have messages.
+    """List the topics that have messages or dead letters.
 
     The response has only their names.
     """
@@ -530,8 +530,11 @@ async def dead_letters(call: Call, request: ListFailedMessages) -> Object:
     return first_of("dead_letters", found, request.limit, key="id", more=more)
 
 
-class RetryMessage(OneTopic):
+class OneFailedMessage(OneTopic):
     id: Annotated[str, "The ID of the dead letter"]
+
+
+class RetryMessage(OneFailedMessage):
     delivery: ChosenDelivery = None
 
 
@@ -557,6 +560,29 @@ async def retry(call: Call, request: RetryMessage) -> Retried:
     """
     topic = call.host.topic(request.name)
     return Retried(await topic.retry(request.id, delivery=request.delivery, timeout=call.timeout))
+
+
+class DiscardedMessage(Struct):
+    discarded: bool
+
+
+@Operation(
+    "topics.discard",
+    f"DELETE {TOPIC}/dead-letters/{{id}}",
+    python="Topic.discard",
+    command=Command(
+        "topic discard",
+        "name id",
+        show=lambda body, _: "discarded" if body["discarded"] else "there is no such dead letter",
+    ),
+)
+async def discard(call: Call, request: OneFailedMessage) -> DiscardedMessage:
+    """Delete a dead letter of a consumer group.
+
+    `discarded` is false if it does not exist.
+    """
+    topic = call.host.topic(request.name)
+    return DiscardedMessage(await topic.discard(request.id, timeout=call.timeout))
 
 
 class OneListener(OneTopic):

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from itertools import batched
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import Stopped, Unavailable
 from quorate.core.machine import commands, results
@@ -36,8 +36,17 @@ ROUND_BYTES: Final = 2 << 20
 """The limits of one round, after which the job yields to the event loop."""
 
 
+class Guarded(NamedTuple):
+    """A write of a `Step`, with a further condition of its transaction."""
+
+    condition: Command
+    write: Command
+
+
 def size_of(write: Command | rows.Stored) -> int:
     """Return the approximate size of a write in a command, in bytes."""
+    if isinstance(write, Guarded):
+        return size_of(write.write)
     if isinstance(write, rows.Pack):
         carried = codec.dumps(write.carried) if any(write.carried) else b""
         return 256 + sum(map(len, (*write.subjects, *write.values, carried)))
@@ -175,14 +184,16 @@ class BackgroundWork:
         awaited. `compares` are further conditions of every transaction.
         """
         batches: list[list[Command]] = []
+        conditions: list[list[Command]] = []
         marks = [mark]
         batch_bytes = round_bytes = slot = 0
         for count, (after, writes) in enumerate(steps, 1):
             size_bytes = sum(map(size_of, writes))
             slots = sum(len(one.subjects) for one in writes if isinstance(one, rows.Stored))
-            full = not batches or len(batches[-1]) + len(writes) >= TXN_OPS_MAX
+            full = not batches or len(batches[-1]) + len(writes) + len(compares) >= TXN_OPS_MAX
             if full or slot + slots > rows.SLOTS or batch_bytes + size_bytes > COMMAND_BYTES:
                 batches.append([])
+                conditions.append([rows.still(key, marks[-1]), *compares])
                 marks.append(after)
                 batch_bytes = slot = 0
             batch = batches[-1]
@@ -191,6 +202,9 @@ class BackgroundWork:
                 if isinstance(one, rows.Stored):
                     batch.append(rows.put_message(one._replace(slot=slot), self.unique()))
                     slot += len(one.subjects)
+                elif isinstance(one, Guarded):
+                    conditions[-1].append(one.condition)
+                    batch.append(one.write)
                 else:
                     batch.append(one)
             batch_bytes += size_bytes
@@ -200,9 +214,7 @@ class BackgroundWork:
         if not batches:
             return False
         sent = [
-            self.write(
-                [rows.still(key, marks[at]), *compares], [*batch, rows.put(key, marks[at + 1])]
-            )
+            self.write(conditions[at], [*batch, rows.put(key, marks[at + 1])])
             for at, batch in enumerate(batches)
         ]
         for outcome in await asyncio.gather(*sent, return_exceptions=True):

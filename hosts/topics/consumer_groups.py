@@ -187,7 +187,7 @@ class GroupConsumer(Consumers):
                 self._hand_out(plan)
             for position in finished:
                 del self.finished[position]
-            if plan.dead:
+            if plan.dead and self._topic == rows.OWN_TOPIC:  # it cannot refuse publishes
                 owner = f"group {self._name!r} of topic {self._topic!r}"
                 await dead_letters.trim(self.background, self._id, index, owner)
             return self.check_soon()
@@ -230,10 +230,10 @@ class GroupConsumer(Consumers):
             self._refuse_other_pattern(latest)
         unchanged = rows.still(restart_key, restart), rows.still(latest_key, latest), floor
         named = rows.put(latest_key, [self._name, self._pattern.text])
-        await self.background.write(
-            [rows.still(self._key, None), *unchanged],
-            [self._at(first), rows.delete(restart_key), newest, missed, named],
-        )
+        writes = [self._at(first), rows.delete(restart_key), newest, missed, named]
+        if first < log.floor:
+            writes.append(rows.put(rows.key_of(self._missed_key, rows.PROTECTED), True))
+        await self.background.write([rows.still(self._key, None), *unchanged], writes)
 
     def _refuse_other_pattern(self, latest: list[str] | None) -> None:
         """Raise `UsageError` if a group has this name. `latest` is its `PATTERN` row."""
@@ -366,11 +366,13 @@ class GroupConsumer(Consumers):
         if index.has_ready_suspects and (wait_s := self.process.suspect_wait_s()):
             self.process.gate.on_next_change(self.check_soon)
             self.check_within(wait_s)
-        self._passed = max(group_row[2], self._passed, log.floor)
+        self._passed = max(group_row[2], self._passed, self._missed(log))
         for entry in log.after(self._passed):
             if self._pattern.matches(entry.subject):
                 return True
             self._passed = entry.position
+        if log.count_to(self._passed) == len(log.entries):
+            self._passed = max(self._passed, log.last)  # the last messages may have been dropped
         return group_row[2] < self._missed(log) or any(self._available(index))
 
     def _available(self, index: GroupIndex) -> Iterator[Claim]:
@@ -407,7 +409,7 @@ class GroupConsumer(Consumers):
         return self._put(claim._replace(lease=self._lease, attempts=count, due_ms=0))
 
     def _message(self, log: Log, position: int) -> Row | None:
-        if (entry := next(log.after(position - 1), None)) and entry.position == position:
+        if entry := log.at(position):
             return log.row(entry)
         data = dead_letters.copy_of(self._machine, self._claim_key(position))
         return None if data is None else rows.decode_row(data)

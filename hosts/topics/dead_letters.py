@@ -47,7 +47,7 @@ class FailedMessage:
     """A message in the dead-letter list of a consumer group."""
 
     id: str
-    """Identifies the dead letter for `Topic.retry`."""
+    """Identifies the dead letter for `Topic.retry` and `Topic.discard`."""
     group: str
     pattern: str
     attempts: int
@@ -85,7 +85,10 @@ def copied(claim_key: str, row: rows.Row) -> Command:
 
 
 async def trim(background: BackgroundWork, group_id: str, index: GroupIndex, owner: str) -> None:
-    """Delete the earliest dead letters of a group while they exceed their limit."""
+    """Delete the earliest dead letters of a group while they exceed their limit.
+
+    This is for the cluster's own topic. Any other refuses publishes instead (`backlog.py`).
+    """
     group = background.group
     prefix = rows.key_of(rows.DEAD, group_id, "")
     while (excess_bytes := index.dead_bytes - durable_message.DEAD_BYTES_MAX) > 0:
@@ -148,3 +151,11 @@ async def retry(background: BackgroundWork, topic: str, id_: str, timeout_s: flo
     claim = rows.put(rows.CLAIM + key[1:], list(Claim(int(position, 16))))
     missing = [rows.still(key, None)]
     return not await background.write(missing, [], [rows.delete(key), claim], timeout_s=timeout_s)
+
+
+async def discard(background: BackgroundWork, topic: str, id_: str, timeout_s: float) -> bool:
+    """Delete a dead letter with its copy of the message. Return whether it existed."""
+    key = rows.key_of(rows.DEAD, topic, *check_id(id_).split("-"))
+    return not await background.write(
+        [rows.still(key, None)], [], removed(key), timeout_s=timeout_s
+    )

@@ -43,6 +43,7 @@ class GroupIndex:
         """The sorted positions of the free claims that are due: others, and suspects."""
         self.dead: dict[int, int] = {}
         """Position -> the bytes that the dead letter counts."""
+        self.dead_at_ms: dict[int, int] = {}
         self.dead_bytes = 0
         self.line: dict[int, int] = {}
         """Lease -> the revision at which its process joined the line, in that order."""
@@ -82,8 +83,11 @@ class GroupIndex:
                 self._add_claim(codec.loads(value))
         elif kind == rows.DEAD:
             self.dead_bytes -= self.dead.pop(number, 0)
-            if value is not None:  # see `dead_letters.Entry.size_bytes`
-                self.dead[number] = DEAD_OVERHEAD_BYTES + len(value) + sum(codec.loads(value)[5:6])
+            self.dead_at_ms.pop(number, None)
+            if value is not None:
+                entry = codec.loads(value)  # a `dead_letters.Entry`
+                self.dead_at_ms[number] = entry[4]
+                self.dead[number] = DEAD_OVERHEAD_BYTES + len(value) + sum(entry[5:6])
                 self.dead_bytes += self.dead[number]
         else:
             self.line.pop(number, None)

@@ -10,7 +10,7 @@ import asyncio
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterator
 from heapq import heappop, heappush
-from itertools import count, repeat
+from itertools import compress, count, repeat
 from operator import itemgetter
 from typing import Final, NamedTuple, Protocol
 from weakref import WeakSet
@@ -36,6 +36,7 @@ UNUSED_S: Final = 300.0
 SWEEP_S: Final = 30.0
 """An empty index, as of a deleted topic, is cheap to load again and goes after only this long."""
 _POSITION: Final = itemgetter(0)
+_KEY: Final = itemgetter(1)
 _SIZE: Final = itemgetter(4)
 
 
@@ -101,17 +102,18 @@ class Log:
         """A heap of the rows that were read. Keys are not in the order of positions."""
         self.complete = False
         self.entries: list[Entry] = []
+        """Those up to `floor` remain only for the consumer groups that have not finished them."""
         self.size_bytes = 0
         self.floor: int = rows.get(self._group.machine, rows.key_of(rows.FLOOR, topic), 0)
         self.waiters: SubjectIndex[Waiter] = SubjectIndex()
         self.busy_readers: WeakSet[LogReader] = WeakSet()
         self.used_at = 0.0
-        self.read_by: tuple[object, int] = (), 0
-        """A set of consumer groups, and a position up to which they need no message."""
+        self._shrunk: dict[str, Collection[int]] = {}
+        """The slots that are left in the rows that were dropped since the last `on_floor`."""
 
     @property
     def last(self) -> int:
-        return self.entries[-1].position if self.entries else self.floor
+        return max(self.entries[-1].position, self.floor) if self.entries else self.floor
 
     def read_page(self) -> None:
         """Do a bounded part of the loading."""
@@ -158,28 +160,52 @@ class Log:
         numbers = count(stored.number)
         fields = zip(positions, repeat(key), subjects, at_ms, sizes, strand, numbers)
         entries = map(_new_entry, fields)
+        if "" in subjects:
+            entries = compress(entries, subjects)
+            sizes = list(compress(sizes, subjects))
         self.size_bytes += sum(sizes)
         if self.complete:
             self.entries += entries
         else:
             heappush(self._unsorted, list(entries))
 
+    def on_dropped(self, key: str, rest: bytes | None) -> None:
+        """Record a row that was deleted, or a pack that was rewritten. `on_floor` follows."""
+        pack = None if rest is None else rows.read_stored(rest)
+        self._shrunk[key] = set(compress(count(pack.slot), pack.subjects)) if pack else ()
+
     def on_floor(self, floor: int) -> None:
         if self.busy_readers and self.complete:
             self._advance_readers(floor)
+        before = self.floor
         self.floor = floor
-        if self.complete:
-            dropped = self.count_to(floor)
-            self.size_bytes -= sum(map(_SIZE, self.entries[:dropped]))
-            del self.entries[:dropped]
+        if self.complete and self._shrunk:
+            self._remove_dropped(before)
+
+    def _remove_dropped(self, old_floor: int) -> None:
+        shrunk = self._shrunk
+        self._shrunk = {}
+        end = self.count_to(self.floor)
+        # Usually only rows from the old floor on have changed, and many entries may precede them.
+        start = self.count_to(old_floor - old_floor % rows.SLOTS - 1)
+        if shrunk.keys() - map(_KEY, self.entries[start:end]):
+            start = 0
+        before = self.entries[start:end]
+        self.entries[start:end] = left = [
+            entry
+            for entry in before
+            if entry.key not in shrunk or entry.position % rows.SLOTS in shrunk[entry.key]
+        ]
+        self.size_bytes -= sum(map(_SIZE, before)) - sum(map(_SIZE, left))
 
     def _advance_readers(self, floor: int) -> None:
         """Move the busy readers past the messages up to `floor`, unless they would miss one."""
         unaffected: SubjectIndex[LogReader] = SubjectIndex()
+        passed = self.entries[self.count_to(self.floor) : self.count_to(floor)]
         for reader in self.busy_readers:
             if self.floor <= reader.position < floor:
                 unaffected.add(reader.pattern, reader)
-        for entry in reversed(self.entries[: self.count_to(floor)] if unaffected else ()):
+        for entry in reversed(passed if unaffected else ()):
             for reader in unaffected.of(entry.subject):
                 if entry.number <= reader.ahead.get(entry.strand, -1):
                     continue  # it was read before it had a position
@@ -192,6 +218,12 @@ class Log:
     def count_to(self, position: int) -> int:
         """Return the number of retained messages up to a position."""
         return bisect_right(self.entries, position, key=_POSITION)
+
+    def at(self, position: int) -> Entry | None:
+        """Return the message at a position, unless it was dropped."""
+        count = self.count_to(position)
+        entry = self.entries[count - 1] if count else None
+        return entry if entry and entry.position == position else None
 
     def wake(self, subject: str) -> None:
         if self.waiters:

@@ -1,9 +1,9 @@
 """Drops the oldest messages of a topic by count, size and age. It runs on the leader.
 
-Invariants: a message is deleted in the transaction that moves the topic's floor past it, after
+Invariants: a message is deleted in a transaction that leaves the topic's floor at or after it, once
 every consumer group that missed it has been notified. No message is deleted before it has been
-routed to its handlers, except by a purge. A default size limit keeps the backlog (`backlog.py`).
-A pack that is dropped in part is rewritten.
+routed to its handlers, except by a purge. A default limit skips the unfinished messages
+(`backlog.py`), which stay below the floor. A pack that is dropped in part is rewritten.
 """
 
 import asyncio
@@ -11,14 +11,22 @@ import math
 from bisect import bisect_right
 from collections import Counter
 from dataclasses import dataclass
+from itertools import chain, islice
 from operator import attrgetter
 from typing import Final, cast
 
 from quorate.core.machine.patterns import Pattern
 from quorate.core.telemetry.usage_warnings import warn_once
+from quorate.hosts.agents.model.transactions import same_revision
 from quorate.hosts.topics import rows
-from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork, Step
-from quorate.hosts.topics.backlog import WARNING_SHARE, Backlogs, default_limits, is_protected
+from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork, Guarded, Step
+from quorate.hosts.topics.backlog import (
+    WARNING_SHARE,
+    Backlogs,
+    Measurement,
+    default_limits,
+    is_protected,
+)
 from quorate.hosts.topics.message_index import CHECK_ENTRIES, Entry, Log, Logs
 from quorate.hosts.topics.routing import Router
 from quorate.hosts.topics.subject_index import SubjectIndex
@@ -31,7 +39,6 @@ MEASURE_EVERY_BYTES: Final = 1 << 20
 """A fast publisher can exceed a limit by about this much before it is refused."""
 _POSITION: Final = attrgetter("position")
 _KEY: Final = attrgetter("key")
-_SIZE: Final = attrgetter("size_bytes")
 
 
 @dataclass(eq=False, repr=False)
@@ -56,7 +63,7 @@ class Retention:
         self._grown_bytes[topic] += size_bytes
         if self._grown_bytes[topic] >= MEASURE_EVERY_BYTES:
             del self._grown_bytes[topic]
-            self._background.soon(self._backlogs.record, topic)
+            self._background.soon(self._backlogs.check, topic)
 
     async def _trim(self, topic: str) -> None:
         async with self._trimming:
@@ -66,19 +73,14 @@ class Retention:
                 await self._trim_once(topic)
 
     async def _trim_once(self, topic: str) -> None:
-        last = (await self._logs.of(topic)).last
-        backlog = await self._backlogs.record(topic)
-        log = await self._logs.of(topic)
-        if not self._group.leads or not log.entries:
-            self._router.forget_topic(topic)
+        measured = await self._backlogs.measure(topic)
+        if not self._group.leads:
             return
-        options = rows.options_of(self._group.machine, topic)
-        over = self._over(log, options)
-        if kept := default_limits(self._group.machine, topic):
-            read = bisect_right(over, min(last, backlog.position - 1), key=_POSITION)
-            over = over[: max(read, len(self._over(log, options | dict.fromkeys(kept, math.inf))))]
-        due_s = (log.entries[0].at_ms - self._background.now_ms()) / 1000 + options["ttl"]
-        going = over[: bisect_right(over, self._router.routed(topic, log), key=_POSITION)]
+        log = measured.log
+        if not log.entries:
+            self._router.forget_topic(topic)
+        over, due_ms = self._over(topic, measured)
+        going = over and over[: bisect_right(over, self._router.routed(topic, log), key=_POSITION)]
         for name in await self.drop(topic, log, going):
             what = f"topic {topic!r} dropped messages that group {name!r} had not read"
             remedy = (
@@ -87,49 +89,84 @@ class Retention:
             )
             warn_once(what, f"{what}. {remedy}")
             self._group.failures.deleted(what, remedy, self._group.clock.monotonic())
+        await self._backlogs.record(topic, measured)
+        now_ms = self._background.now_ms()
+        old_at_ms = (at_ms + rows.KEPT["ttl"] * 1000 for at_ms, _ in measured.oldest.values())
+        due_ms = min((due_ms, *(at_ms for at_ms in old_at_ms if at_ms > now_ms)))
         if len(going) == ROUND_STEPS:
             self._background.soon(self._trim, topic)
-        else:
-            is_urgent = over or backlog.share >= WARNING_SHARE
-            wait_s = CHECK_S if is_urgent else min(max(due_s, CHECK_S), CHECK_MAX_S)
-            self._background.within(wait_s, self._trim, topic)
+        elif log.entries or measured.oldest:
+            # Before command version 13, no change of a row shows that the switch has made room.
+            is_pinned = measured.keep_from < math.inf and measured.backlog.share >= WARNING_SHARE
+            wait_s = min(max((due_ms - now_ms) / 1000, CHECK_S), CHECK_MAX_S)
+            self._background.within(CHECK_S if over or is_pinned else wait_s, self._trim, topic)
 
     async def drop(self, topic: str, log: Log, going: list[Entry]) -> list[str]:
-        """Make one attempt to drop the first entries of a log. Any host can do this.
+        """Make one attempt to drop some entries of a log. Any host can do this.
 
         Returns:
             The names of the consumer groups that had not read them all.
         """
         if not going:
             return []
+        machine = self._group.machine
         # A group that is created from here on is not notified, so nothing is dropped then.
         newest = rows.key_of(rows.NEWEST_GROUP, topic)
-        same_groups = [rows.still(newest, rows.get(self._group.machine, newest))]
+        same_groups = [rows.still(newest, rows.get(machine, newest))]
         floor = log.floor
-        last = going[-1]
         ends = dict(zip(map(_KEY, going), map(_POSITION, going), strict=True))
-        steps: list[Step] = [(position, [rows.delete(key)]) for key, position in ends.items()]
-        if (following := next(log.after(last.position), None)) and following.key == last.key:
-            pack = cast("rows.Pack", log.stored(following))
-            rest = pack.without_first(following.position % rows.SLOTS - pack.slot)
-            steps[-1] = last.position, [rows.put_message(rest, last.key.rpartition("*")[2])]
+        positions = set(map(_POSITION, going))
+        start = log.count_to(going[0].position - rows.SLOTS)
+        staying: dict[str, list[int]] = {}
+        for entry in log.entries[start : log.count_to(going[-1].position + rows.SLOTS)]:
+            if entry.key in ends and entry.position not in positions:
+                staying.setdefault(entry.key, []).append(entry.position % rows.SLOTS)
+        steps: list[Step] = []
+        for key, position in ends.items():
+            write = rows.delete(key)
+            if key in staying and (record := machine.kv_get(key, rows.NAMESPACE)):
+                rest = cast("rows.Pack", rows.read_stored(record.value)).with_only(staying[key])
+                # Below the floor, the floor does not show that another host has dropped the pack.
+                unchanged = same_revision(record, rows.NAMESPACE)
+                write = Guarded(unchanged, rows.put_message(rest, key.rpartition("*")[2]))
+            steps.append((max(floor, position), [write]))
         names = await self._tell_groups(topic, going)
         await self._background.advance(
             rows.key_of(rows.FLOOR, topic), floor or None, steps, same_groups
         )
         return names
 
-    def _over(self, log: Log, options: dict[str, float]) -> list[Entry]:
+    def _over(self, topic: str, measured: Measurement) -> tuple[list[Entry], float]:
+        """Return the first entries that the limits drop, and when the next one expires."""
+        log = measured.log
+        options = rows.options_of(self._group.machine, topic)
+        defaults = default_limits(self._group.machine, topic)
+        forced = self._count_over(log, options | dict.fromkeys(defaults, math.inf), ROUND_STEPS)
+        enough = ROUND_STEPS + len(measured.unread) + len(measured.claimed)
+        count = self._count_over(log, options, enough)
+        finished = (
+            entry
+            for entry in islice(log.entries, forced, count)
+            if entry.position not in measured.unread
+            and entry.position not in measured.claimed
+            and entry.position < measured.keep_from
+        )
+        over = list(islice(chain(islice(log.entries, forced), finished), ROUND_STEPS))
+        is_last = count in (enough, len(log.entries))
+        return over, math.inf if is_last else log.entries[count].at_ms + options["ttl"] * 1000
+
+    def _count_over(self, log: Log, options: dict[str, float], enough: int) -> int:
+        """Return how many of the first entries exceed a limit, or at least `enough`."""
         since_ms = self._background.now_ms() - options["ttl"] * 1000
-        first = log.entries[:ROUND_STEPS]
-        count = math.ceil(max(0, len(log.entries) - options["messages_max"]))
-        excess_bytes = log.size_bytes - sum(map(_SIZE, first[:count])) - options["bytes_max"]
-        for entry in first[count:]:
-            if excess_bytes <= 0 and entry.at_ms > since_ms:
+        excess = len(log.entries) - options["messages_max"]
+        excess_bytes = log.size_bytes - options["bytes_max"]
+        count = 0
+        for entry in islice(log.entries, enough):
+            if count >= excess and excess_bytes <= 0 and entry.at_ms > since_ms:
                 break
             count += 1
             excess_bytes -= entry.size_bytes
-        return first[:count]
+        return count
 
     async def _tell_groups(self, topic: str, going: list[Entry]) -> list[str]:
         groups: SubjectIndex[tuple[str, int]] = SubjectIndex()

@@ -27,16 +27,20 @@ from quorate.hosts.agents.model.topic_messages import KEY
 from quorate.hosts.agents.model.transactions import same_revision
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork, Step
+from quorate.hosts.topics.backlog import default_limits
 from quorate.hosts.topics.declarations import Handler, read_handler
 from quorate.hosts.topics.message_index import Entry, Log, Logs
 from quorate.hosts.topics.rows import Row
 from quorate.hosts.topics.subject_index import SubjectIndex
+from quorate.hosts.topics.unfinished import RoutedMessages
 
 PAGE_AGENTS: Final = 500
 STARTS_AT_ONCE: Final = 64
 CHECK_S: Final = 1.0
 BEHIND_MESSAGES_MAX: Final = 10_000
-"""How many messages that their topic has dropped may wait for one agent. More are dead-lettered."""
+"""How many messages that their topic has dropped may wait for one agent. More are dead-lettered.
+A topic with the default `messages_max` refuses publishes instead (`backlog.py`)."""
+TELL_OVERHEAD_BYTES: Final = 256
 CHECK_EVERY: Final = 1000
 LINES_KNOWN_MAX: Final = 100_000
 TOPICS_KNOWN_MAX: Final = 10_000
@@ -50,6 +54,7 @@ class Router:
     _logs: Logs
     _start: Callable[[str, str], Awaitable[object]]
     _give_up: Callable[[Row, str, Exception], None]
+    _routed: RoutedMessages
 
     def __post_init__(self) -> None:
         self._group = self._background.group
@@ -138,6 +143,7 @@ class Router:
 
     def _steps(self, topic: str, log: Log, mark: list[Any]) -> Iterator[Step]:
         quiet = True
+        floor = 0 if "messages_max" in default_limits(self._group.machine, topic) else log.floor
         for entry in log.after(self.routed(topic, log)):
             row = None
             body = b""
@@ -149,7 +155,9 @@ class Router:
                 row = row or log.row(entry)
                 try:
                     check_name(name)
-                    body = body or encode_call((vars(row.message()),), {}, method)
+                    if not body:
+                        body = encode_call((vars(row.message()),), {}, method)
+                        self._routed.add(topic, len(body) + TELL_OVERHEAD_BYTES)
                 except UsageError as error:
                     self._give_up(row, f"{handler.kind}.{method}: {error}", error)
                     yield after, []
@@ -159,9 +167,8 @@ class Router:
                     self._background.now_ms(), row.host, "", 0, method, body, None, *again
                 )
                 message = message._replace(carried=row.carried, on=handler.on)
-                writes = self._tell(
-                    f"{name}*t{rows.id_of(topic)}*", message, entry, log, handler.kind
-                )
+                line = f"{name}*t{rows.id_of(topic)}*"
+                writes = self._tell(line, message, entry, floor, handler.kind)
                 if handler.agent:
                     writes.append(rows.put(rows.key_of(rows.WANTED, name), handler.kind))
                 yield after, writes
@@ -185,11 +192,11 @@ class Router:
         return found
 
     def _tell(
-        self, line: str, message: DurableMessage, entry: Entry, log: Log, kind: str
+        self, line: str, message: DurableMessage, entry: Entry, floor: int, kind: str
     ) -> list[Command]:
         key = f"{line}{entry.position:016x}{rows.id_of(message.method)}"
         writes: list[Command] = []
-        if self._is_behind(line, log.floor):
+        if floor and self._is_behind(line, floor):
             message = message._replace(why=f"it is {BEHIND_MESSAGES_MAX} messages behind its topic")
             writes.append(list_as_dead(message, key, kind))
         return [*writes, commands.put(key, codec.dumps([0, message.encode()]), ns=AGENT_MESSAGES)]

@@ -6,7 +6,7 @@ in that command. Publishers therefore never contend, and a turn's commit can inc
 is its kind and its names, separated by `*`.
 """
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Collection, Iterator
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
@@ -31,7 +31,7 @@ MESSAGE: Final = "m"
 OPTION: Final = "o"
 """topic, option -> a number"""
 FLOOR: Final = "f"
-"""topic -> the position up to which messages were dropped"""
+"""topic -> the last position that was dropped. An earlier message stays until it is finished."""
 STRAND: Final = "s"
 """strand -> the number up to which its messages have their position"""
 GROUP: Final = "g"
@@ -51,7 +51,9 @@ PROTECTED: Final = "p"
 PATTERN: Final = "t"
 """topic, id of a group's name -> [name, pattern] of the newest group with that name"""
 BACKLOG: Final = "b"
-"""topic -> [share, group] of a `Backlog` that fills at least half of a limit"""
+"""topic -> a `Backlog` that fills at least half of a limit"""
+OLD: Final = "l"
+"""topic -> [[cause, group]] of its backlogs that are older than the default `ttl`"""
 NEWEST_GROUP: Final = "n"
 """topic -> a unique string, written whenever a consumer group is created"""
 DEAD: Final = "d"
@@ -129,7 +131,8 @@ class Row(NamedTuple):
 class Pack(NamedTuple):
     """Up to `SLOTS` messages that one host published on one topic at the same moment.
 
-    Their IDs, slots and numbers are consecutive. The other fields are those of `Row`.
+    Their IDs, slots and numbers are consecutive. The other fields are those of `Row`. An empty
+    subject marks a message that was dropped, from command version 13 on.
     """
 
     format: int
@@ -158,15 +161,18 @@ class Pack(NamedTuple):
             *(self.slot + at, self.strand, self.number and self.number + at, self.cluster_ms),
         )
 
-    def without_first(self, count: int) -> Pack:
-        """Return the remaining messages, with their IDs, slots and numbers unchanged."""
+    def with_only(self, slots: Collection[int]) -> Pack:
+        """Return the messages in these slots, with their IDs, slots and numbers unchanged."""
+        kept = {slot - self.slot for slot in slots}
+        first = min(kept)
+        span = range(first, max(kept) + 1)
         return self._replace(
-            subjects=self.subjects[count:],
-            values=self.values[count:],
-            carried=self.carried[count:],
-            first_id=self.first_id + count,
-            slot=self.slot + count,
-            number=self.number and self.number + count,
+            subjects=[self.subjects[at] if at in kept else "" for at in span],
+            values=[self.values[at] if at in kept else b"" for at in span],
+            carried=[self.carried[at] if at in kept else None for at in span],
+            first_id=self.first_id + first,
+            slot=self.slot + first,
+            number=self.number and self.number + first,
         )
 
     def encode(self) -> bytes:
@@ -262,15 +268,20 @@ def options_of(machine: Machine, topic: str) -> dict[str, Any]:
 
 
 def topics_of(machine: Machine, after: str = "") -> Iterator[str]:
-    """Yield the topics that have messages, with one lookup for each."""
-    prefix = key_of(MESSAGE, "")
+    """Yield the topics that have messages or copies of messages, with two lookups for each."""
     after = after and check_word(after, "topic")
     while True:
-        start = f"{prefix}{after}+" if after else prefix  # `+` sorts directly after `*`
-        page = machine.kv_range(prefix=prefix, start=start, ns=NAMESPACE, limit=1)
-        if not page:
+        start = after and f"{after}+"  # `+` sorts directly after `*`
+        following = [
+            record.key[len(prefix) :]
+            for prefix in (key_of(MESSAGE, ""), key_of(COPY, ""))
+            for record in machine.kv_range(
+                prefix=prefix, start=prefix + start, ns=NAMESPACE, limit=1
+            )
+        ]
+        if not following:
             return
-        yield (after := page[0].key.split("*")[1])
+        yield (after := min(following).partition("*")[0])
 
 
 def work_of(claim: str, row: Row) -> WorkId:

@@ -97,7 +97,7 @@ class Topic[T]:
         Raises:
             UsageError: An argument is invalid or too large, or the topic is reserved for the
                 cluster's own events.
-            Overloaded: The topic is full of messages that a consumer group has not read.
+            Overloaded: The topic is full of unfinished messages or dead letters.
             Unavailable: The cluster did not answer in time. The error's `outcome` tells whether the
                 message was published.
         """
@@ -230,6 +230,22 @@ class Topic[T]:
         claim = rows.key_of(self.name, *dead_letters.check_id(id).split("-"))
         await choose_delivery(self._group, ("message", claim), delivery, timeout)
         return await self._service.retry(self._ref, timeout, id)
+
+    async def discard(self, id: str, *, timeout: float | None = None) -> bool:
+        """Delete a dead letter, so that its consumer group never gets the message again.
+
+        Args:
+            id: The `id` of one of `dead_letters()`.
+            timeout: Seconds to wait for the cluster.
+
+        Returns:
+            False if there is no such dead letter, for example because it was retried.
+
+        Raises:
+            UsageError: `id` is malformed.
+            Unavailable: No majority answered in time.
+        """
+        return await self._service.discard(self._ref, timeout, dead_letters.check_id(id))
 
     async def forget(self, listener: str, *, timeout: float | None = None) -> bool:
         """Delete a consumer group with its dead letters, or the handlers of a removed agent class.

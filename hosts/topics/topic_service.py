@@ -135,6 +135,11 @@ class TopicService:
         seconds = self._group.seconds(timeout)
         return await dead_letters.retry(self._topics.background, topic.name, id_, seconds)
 
+    async def discard(self, topic: TopicRef, timeout: float | None, id_: str) -> bool:
+        self._use(topic)
+        seconds = self._group.seconds(timeout)
+        return await dead_letters.discard(self._topics.background, topic.name, id_, seconds)
+
     async def forget(self, topic: TopicRef, timeout: float | None, listener: str) -> bool:
         self._use(topic)
         left = countdown(self._group.clock, self._group.seconds(timeout))

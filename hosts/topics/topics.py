@@ -67,7 +67,7 @@ class Topics:
         self.publisher = Publisher(background, self.unsequenced, self.declared, backlogs)
         self.events = SystemEvents(background, self.declared, self.publisher)
         self.emit = self.events.emit
-        self._router = Router(background, self.logs, start, self.events.give_up)
+        self._router = Router(background, self.logs, start, self.events.give_up, backlogs.routed)
         self._retention = Retention(background, self.logs, self._router, backlogs)
         self.deleter = Deleter(
             background, self.logs, self.unsequenced, self.declared, self._retention
@@ -158,6 +158,8 @@ class Topics:
                 grown[name] = grown.get(name, 0) + len(value)
                 if (log := self.logs.open.get(name)) is not None:
                     log.on_message(revision, key, value)
+            elif (log := self.logs.open.get(name)) is not None:
+                log.on_dropped(key, value)
         if self._group.leads:
             for topic, size_bytes in grown.items():
                 self._retention.on_grown(topic, size_bytes)
@@ -176,8 +178,13 @@ class Topics:
             index.on_row(kind, number, value, revision)
         for share in self._shares_of(key):
             share.on_row(kind, number, index)
+        if (kind == rows.DEAD or (kind == rows.CLAIM and value is None)) and self._group.leads:
+            self._retention.check_later(key[0])
 
     def _on_row(self, kind: str, name: str, rest: list[str], value: bytes | None) -> None:
+        is_removed = value is None and kind in (rows.GROUP, rows.HANDLER)
+        if (is_removed or kind in (rows.OPTION, rows.ROUTED)) and self._group.leads:
+            self._retention.check_later(name)
         if kind == rows.STRAND:
             self.unsequenced.on_placed(name)
         elif kind == rows.FLOOR:
@@ -193,8 +200,6 @@ class Topics:
                 share.on_forgotten()
         elif kind == rows.EVENTS and not self.events.active:
             self.events.check()
-        elif kind == rows.OPTION and self._group.leads:
-            self._retention.check_later(name)
         elif kind == rows.WANTED and value and self._group.leads:
             self._router.on_wanted(name)
 
@@ -221,8 +226,9 @@ class Topics:
                 self._maintain(topic)
             after = page[-1]
             await asyncio.sleep(0)
-        async for key, _ in rows.scan(self._group, rows.BACKLOG):  # its topic may be empty
-            self._retention.check_later(key.partition("*")[2])
+        for kind in (rows.BACKLOG, rows.OLD):  # their topics may be empty
+            async for key, _ in rows.scan(self._group, kind):
+                self._retention.check_later(key.partition("*")[2])
         async for key, _ in rows.scan(self._group, rows.WANTED):
             self._router.on_wanted(key.partition("*")[2])
 

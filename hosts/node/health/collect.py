@@ -86,6 +86,7 @@ class HealthCollector:
                 group = self._runtime.group
                 found.missing_stages = group.machine.jobs.missing_stages(group.time.now_ms())
                 found.backlogs = backlog.recorded(group.machine, QUEUES_SHOWN)
+                found.old_backlogs = backlog.recorded_old(group.machine, QUEUES_SHOWN)
                 found.unserved = await self.queues.unserved(timeout_s * WORKERS_RATIO)
         return found
 

@@ -30,19 +30,49 @@ function storesView(all, { store, after }) {
 
 const paged = (where, fields) => where && where + query({ limit: PAGE_ROWS, ...fields });
 
+const letterOrders = (topic, { id, group }) => row(
+  order("Retry", {
+    where: path`topics/${topic}/dead-letters/${id}/retry`,
+    question: `Deliver the dead letter ${id} to the group ${group} again?`,
+    done: ({ retried }) => `The dead letter ${id} ${retried ? "was retried" : "no longer exists"}.`,
+  }),
+  order("Discard", {
+    where: path`topics/${topic}/dead-letters/${id}`, method: "DELETE",
+    question: `Discard the dead letter ${id}? This cannot be undone.`,
+    done: ({ discarded }) => `The dead letter ${id} ${discarded ? "was discarded" : "no longer exists"}.`,
+  }));
+
 const topicLetters = (topic, after) => card(`Dead letters of the topic ${topic}`,
   liveOrLast(paged(path`topics/${topic}/dead-letters`, { after }), page => [
-    keyedTable(["ID", "When", "Consumer group", "Subject", "Value", "Error"], page.dead_letters,
+    keyedTable(["ID", "When", "Consumer group", "Subject", "Value", "Error", ""], page.dead_letters,
       one => one.id, one => [h("code", one.id), time(one.at), one.group, one.subject, json(one.value),
-        foldedText(one.why)], "None.", "letters"),
-    pager(page.after), note(sentence("To deliver one again: `quorate topic retry TOPIC ID`."))]));
+        foldedText(one.why), letterOrders(topic, one)], "None.", "letters"),
+    pager(page.after)]));
+
+const topicGroups = topic => card(`Consumer groups of the topic ${topic}`,
+  live(path`topics/${topic}`, ({ groups }) => [
+    keyedTable(["Group", "Pattern", "Waiting", "Taken", ""], groups, one => `${one.name}*${one.pattern}`,
+      one => [one.name, one.pattern, one.waiting, one.taken, order("Delete", {
+        where: path`topics/${topic}/listeners/${one.name}`, method: "DELETE",
+        question: `Delete the group ${one.name} with its unread messages and dead letters?\n\n`
+          + "This cannot be undone.",
+        done: () => `The group ${one.name} was deleted.`,
+      })], "None.", "topic-groups"),
+    row(order("Purge", {
+      where: path`topics/${topic}/messages`, method: "DELETE",
+      question: `Delete all messages of the topic ${topic}?\n\nThat includes the unread messages of `
+        + "every group, but not the dead letters. This cannot be undone.",
+      done: ({ purged }) => `Deleted ${count(purged, "message")}.`,
+    }))]));
 
 function topicsView(all, { topic, after }) {
-  if (topic) return [row(link("← All topics", { view: "topics" })), topicLetters(topic, after)];
+  if (topic) {
+    return [row(link("← All topics", { view: "topics" })), topicLetters(topic, after), topicGroups(topic)];
+  }
   const cells = name => {
     const { value: topic, error } = known(path`topics/${name}`);
     if (error || !topic) return [name, null, null, null, error?.message, null];
-    return [name, topic.messages, bytes(topic.size_bytes), span(topic.ttl),
+    return [link(name, { view: "topics", topic: name }), topic.messages, bytes(topic.size_bytes), span(topic.ttl),
       topic.groups.map(one =>
         h("div", one.name, remark(`${shown(one.waiting)} waiting, ${shown(one.taken)} taken`))),
       topic.handlers.map(one => h("div", className(one.kind), ".", one.method, remark(one.pattern)))];

@@ -79,6 +79,7 @@ async def topics(one: Client) -> None:
     assert (await anext(watch)).value == tea
     assert (await anext(topic.watch("tea.*", after=watch.cursor))).subject == "tea.2"
     assert ((await topic.info())["ttl"], await topic.forget("nobody")) == (9000, False)
+    assert await topic.discard(f"{0:016x}-{0:016x}") is False
     await one.store("items", type=Item, consistency="eventual").put("k", tea)
     assert await one.store("items", type=Item, consistency="eventual").get("k") == tea
 

@@ -141,7 +141,7 @@ async def test_groups_that_need_no_old_message_block_nothing():
         retry = quorate.Retry(2, delay=600, delay_max=600)
         worker = asyncio.create_task(topic.watch(group="busy", after=0, retry=retry).work(handle))
         assert len(await fill(topic, 3 * LIMIT_MESSAGES)) == 3 * LIMIT_MESSAGES
-        assert not await warnings(host) and (await topic.info())["messages"] == LIMIT_MESSAGES
+        assert not await warnings(host) and (await topic.info())["messages"] == LIMIT_MESSAGES + 1
         worker.cancel()
 
 
@@ -152,9 +152,10 @@ async def test_a_message_in_its_first_attempt_is_kept():
         holder = topic.watch(group="g", after=0)
         await anext(holder)
         worker = asyncio.create_task(topic.watch(group="g").work(lambda _: None))
-        assert len(await fill(topic, 2 * LIMIT_MESSAGES)) < 2 * LIMIT_MESSAGES
-        assert (await anext(topic.watch(after=0))).value == "held"
+        assert len(await fill(topic, 2 * LIMIT_MESSAGES)) == 2 * LIMIT_MESSAGES
         worker.cancel()
+        await host.runtime.topics.hand_back(0)
+        assert await values(topic.watch(group="g")) == ["held"]
 
 
 @pytest.mark.parametrize(

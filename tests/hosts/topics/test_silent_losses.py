@@ -65,17 +65,18 @@ class Page(quorate.Agent):
 
 
 @pytest.mark.parametrize("bug", ["", "topics.group_index.DEAD_OVERHEAD_BYTES"])
-def test_a_group_keeps_dead_letters_up_to_a_size(monkeypatch, caplog, bug):
+def test_the_clusters_own_topic_keeps_dead_letters_up_to_a_size(monkeypatch, caplog, bug):
     monkeypatch.setattr(durable_message, "DEAD_BYTES_MAX", 55_000)
 
     async def scenario(host):
-        topic = host.topic("orders")
-        worker = asyncio.create_task(topic.watch(group="g", after=0, retry=1).work(fail))
+        topic = host.topic("quorate")
+        worker = asyncio.create_task(topic.watch("?*", group="g", after=0, retry=1).work(fail))
+        await pause(1)
         for count in range(1, 9):
-            await topic.publish(str(count), "x" * 10_000, consistency="strong")
+            host.runtime.topics.emit(f"?{count}", {"text": "x" * 10_000})
             await pause(1)
             assert len(await deletions(host)) == (count > 5)
-        assert [one.message.subject for one in await topic.dead_letters()] == list("45678")
+        assert [one.message.subject[1] for one in await topic.dead_letters()] == list("45678")
         await pause(601)
         assert not await deletions(host)
         worker.cancel()
