@@ -118,6 +118,20 @@ async def stale_actions_are_refused(one, two, host):
     assert host.agents.count() == 1
 
 
+async def a_topic_can_be_emptied(reader, host):
+    await reader.presses("nav a", "Topics")
+    await reader.presses("#topics a", "orders")
+    for where, label, notice in (
+        ("#letters", "Discard", "was discarded"),
+        ("#view", "Purge", "Deleted 1 message"),
+        ("#topic-groups", "Delete", "The group billing was deleted"),
+    ):
+        await reader.presses(f"{where} button:text-is('{label}')", "")
+        await reader.sees("#outcome", notice)
+    info = await host.topic("orders").info()
+    assert (info["messages"], info["groups"]) == (0, [])
+
+
 async def lists_show_what_is_stored(reader, host):
     page = reader.page
     await host.kv.put("a   b\u202e", "c   d")
@@ -157,5 +171,6 @@ async def test_actions_do_what_was_confirmed_and_stored_failures_are_shown(tmp_p
             await reader.signs_in(token)
         await failures_are_linked(one)
         await stale_actions_are_refused(one, two, host)
+        await a_topic_can_be_emptied(one, host)
         await lists_show_what_is_stored(one, host)
         await tokens_get_their_buttons(one, two)

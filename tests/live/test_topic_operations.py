@@ -96,6 +96,8 @@ def test_dead_letters_through_the_sync_api_and_a_client(tmp_path):
             (letter,) = topic.dead_letters("loop")
             assert letter.message.value == "bad"
             assert (topic.retry(letter.id), topic.retry(letter.id)) == (True, False)
+            (letter,) = topic.dead_letters("g")
+            assert (topic.discard(letter.id), host.topic("t").discard(letter.id)) == (True, False)
     worker.join(60)
 
 

@@ -23,7 +23,8 @@ function healthOf({ level, text, problems }) {
       h("span.toggle", problems.length ? count(problems.length, "problem") : "")),
     problems.map((problem, at) => {
       const remedy = [sentence(problem.remedy),
-        problem.kind == "queue_unserved" && [" ", link("Show the queues", { view: "queues" })]];
+        problem.kind == "queue_unserved" && [" ", link("Show the queues", { view: "queues" })],
+        problem.kind.startsWith("topic_") && [" ", link("Show the topics", { view: "topics" })]];
       if (at) return h("p", h("b", sentence(problem.text)), " ", remedy);
       const rest = problem.text.split(": ").slice(1).join(": ");  // the heading has the first part
       return h("p", sentence(capital(rest)), " ", remedy);

@@ -68,6 +68,10 @@ CHANGES: dict[str, tuple[str, object]] = {
         f"topics/news/dead-letters/{'0' * 16}-{'0' * 16}/retry",
         None,
     ),
+    "delete_v1_topics_name_dead_letters_id": (
+        f"topics/news/dead-letters/{'0' * 16}-{'0' * 16}",
+        None,
+    ),
     "delete_v1_topics_name_listeners_listener": ("topics/news/listeners/nobody", None),
     "delete_v1_topics_name_messages": ("topics/news/messages", None),
     "delete_v1_topics_name": ("topics/news", None),

@@ -123,6 +123,7 @@ async def _make(ask: Tour) -> None:
         taken = await ask("POST /v1/topics/{name}/messages:take", {"group": "http", "after": 0})
         await ask("POST /v1/topics/{name}/messages:" + verb, {"token": taken["token"]})
     await ask("POST /v1/topics/{name}/dead-letters/{id}/retry", id=f"{'0' * 16}-{'0' * 16}")
+    await ask("DELETE /v1/topics/{name}/dead-letters/{id}", id=f"{'0' * 16}-{'0' * 16}")
     for verb in ("extend", "release", "fail", "done"):
         await ask("POST /v1/queues/{name}/jobs", {"value": 2, "priority": "low"})
         job = (await ask("POST /v1/queues/{name}/jobs:take", {"ttl": 600}))["job"]
