@@ -908,7 +908,8 @@ class Agents(PublicApi):
         """List dead letters: messages, reminders and notices that were not handled.
 
         The list combines the dead letters in this host's memory with those that the Raft group
-        stores. `await letter.retry()` delivers one again. On a client, await this call.
+        stores. `await letter.retry()` delivers one again, and `await letter.discard()` deletes it.
+        On a client, await this call: its list also has the letters in the memory of other hosts.
 
         Args:
             name: Only list dead letters for this agent.

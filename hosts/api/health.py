@@ -230,6 +230,8 @@ ENOUGH_BYTES: Final = 10 << 30
 CLOCK_APART_S: Final = 5.0
 PERSISTENT_ERRORS_SHOWN: Final = 3
 QUEUES_SHOWN: Final = 3
+OLD_S: Final = 86_400.0
+"""A dead letter or a failed undo never expires, and is reported from this age on."""
 
 CRITICAL: Final = (
     "out_of_service",
@@ -271,6 +273,9 @@ KINDS: Final = (
     "paused",
     "runs_suspended",
     "undo_waits",
+    "undo_failed",
+    "dead_letters_full",
+    "old_dead_letters",
     "journal_full",
     "queue_unserved",
     "topic_backlog",
@@ -321,6 +326,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
         problems += _of_request_ids(found)
         problems += _of_agents(found)
         problems += _of_stalled_work(found.stalled or {})
+        problems += _of_dead_letters(found)
         if found.own.get("paused"):
             what = "the cluster was restored with --paused, and starts no pending work"
             remedy = "Unless this is a copy of production, run `quorate resume`."
@@ -689,6 +695,40 @@ def _of_stalled_work(stalled: dict[str, Any]) -> Iterator[DetectedProblem]:
         )
         examples = _examples(stalled["undo_examples"], count)
         yield DetectedProblem("undo_waits", [], what, remedy, examples)
+    if count := stalled.get("undos_failed"):
+        what = (
+            f"{_count(count, 'run')} ended over {_span(OLD_S)} ago with steps left to undo"
+        )
+        remedy = (
+            "Fix the cause and retry the undo with `quorate run cancel ID`, or undo the steps by "
+            "hand and discard the run with `quorate run delete ID`."
+        )
+        examples = _examples(stalled["undos_failed_examples"], count)
+        yield DetectedProblem("undo_failed", [], what, remedy, examples)
+
+
+def _of_dead_letters(found: Findings) -> Iterator[DetectedProblem]:
+    reports = found.reports.values()
+    remedy = (
+        "List them with `quorate agent dead-letters`, and use `quorate agent retry ID` or "
+        "`quorate agent discard ID`."
+    )
+    for owner in sorted({one for report in reports for one in report.get("letters_full", ())}):
+        what = f"tells to {owner} are refused, because the room for dead letters is full"
+        yield DetectedProblem("dead_letters_full", [], what, remedy)
+    ages_s = [report.get("oldest_letter_s", 0) for report in reports]
+    if (age_s := max(found.own.get("oldest_stored_letter_s", 0), *ages_s)) > OLD_S:
+        what = f"the oldest dead letter of an agent is {_span(age_s)} old"
+        yield DetectedProblem("old_dead_letters", [], what, remedy)
+    if queues := (found.stalled or {}).get("old_dead_jobs"):
+        what = f"jobs of {_count(len(queues), 'queue')} have been dead for over {_span(OLD_S)}"
+        remedy = (
+            "Requeue them with `quorate queue retry-failed NAME`, or discard them with "
+            "`quorate queue purge NAME --status failed`."
+        )
+        names = ", ".join(map(repr, queues[:QUEUES_SHOWN]))
+        more = " and others" if queues[QUEUES_SHOWN:] else ""
+        yield DetectedProblem("old_dead_letters", [], what, remedy, names + more)
 
 
 def _examples(runs: Sequence[dict[str, str]], count: int) -> str:

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from quorate.core.calls.pagination import Page, Pages
 from quorate.core.machine.commands import Policy
-from quorate.hosts.agents.messaging.dead_letters import DeadLetter, RetryableLetter
+from quorate.hosts.agents.messaging.dead_letters import Action, DeadLetter, ListedLetter
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.messaging.proxy_types import KnownClass, Starts
 from quorate.hosts.agents.model.classes import AgentBaseTypes, Classes, Method
@@ -70,18 +70,26 @@ class RemoteAgentService:
         )
 
     async def dead_letters(self, name: str | None) -> builtins.list[DeadLetter]:
-        """List the dead letters of the group and the connected host."""
+        """List the dead letters of the group and of every host that answers."""
         link, letters = self._transport.link, builtins.list[DeadLetter]()
         rows = await link.read("agents.dead_letters", link.timeout_s, name)
         while rows and (
             older := await link.read("agents.older_dead_letters", link.timeout_s, name, len(rows))
         ):
             rows = [*older, *rows]
+
+        async def act(id_: str, action: Action) -> None:
+            await link.change(f"agents.{action}_dead", link.timeout_s, id_)
+
         # A letter is on two pages if others were added between the reads.
-        for *fields, id_, body in {row[-2] or at: row for at, row in enumerate(rows)}.values():
+        unique = {row[-2] or row[-1] or at: row for at, row in enumerate(rows)}
+        for *fields, id_, body in unique.values():
             letter = DeadLetter(*fields)
-            again = partial(link.change, "agents.retry_dead", link.timeout_s, id_)
-            letters.append(RetryableLetter.of(letter, id_, body, again) if id_ else letter)
+            if handle := id_ or body.decode():
+                letter = ListedLetter.of(
+                    letter, handle, body if id_ else None, partial(act, handle)
+                )
+            letters.append(letter)
         return letters
 
     def list(

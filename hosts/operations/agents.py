@@ -34,7 +34,7 @@ from quorate.hosts.operations.hosts import Amounts, Labels
 from quorate.hosts.operations.operation import Argument, ClientCall, Command, Operation
 from quorate.hosts.operations.pagination import Page, first_of, fitting
 from quorate.hosts.settings.default_timeouts import DRAIN_TIMEOUT_S
-lazy from quorate.hosts.agents.messaging.dead_letters import find_letter
+lazy from quorate.hosts.agents.messaging.dead_letters import ListedLetter, find_letter
 lazy from quorate.hosts.agents.messaging.proxy import AgentProxy
 lazy from quorate.hosts.agents.model.names import check_name
 
@@ -57,6 +57,7 @@ CLIENT_CALLS = (
 )
 
 PAGE_AGENTS: Final = 1000
+PAGE_LETTERS: Final = 10_000
 UP_TO_DATE_S: Final = 1.0
 """How long a listing waits to catch up with changes that other hosts acknowledged."""
 BY_AN_OPERATOR: Final = "stopped by an operator"
@@ -551,19 +552,24 @@ class DeadLetter(Struct):
     sender: str
     why: str
     id: str
+    retryable: Annotated[bool, "Whether its arguments were kept. Otherwise, only discard it"]
 
 
 class Mailbox(Activity):
     dead_letters: list[DeadLetter]
     more: bool
+    unanswered: Annotated[list[str], "The hosts whose own dead letters are missing"]
 
 
 async def _dead_letters(
     call: Call, name: str | None, skip: int = 0, limit: int | None = None
 ) -> dict[str, Any]:
-    letters = await call.host.runtime.agents.parts.read_dead_letters(name)
-    rows = ({**one._asdict(), "id": one.id} for one in letters[::-1][skip:])
-    return _newest("dead_letters", rows, limit or len(letters))
+    parts = call.host.runtime.agents.parts
+    limit = min(limit or PAGE_LETTERS, PAGE_LETTERS)
+    peers = await parts.peer_dead_letters.read(name, skip + limit + 1)
+    letters = (await parts.read_dead_letters(name, peers.letters))[::-1][skip:]
+    rows = ({**one._asdict(), "id": one.handle, "retryable": bool(one.id)} for one in letters)
+    return _newest("dead_letters", rows, limit) | {"unanswered": peers.unanswered}
 
 
 @Operation(
@@ -670,6 +676,7 @@ async def reports(call: Call, request: Empty) -> dict[str, Any]:
 class DeadLetters(Struct):
     dead_letters: list[DeadLetter]
     more: bool
+    unanswered: Annotated[list[str], "The hosts whose own dead letters are missing"]
 
 
 class ListDeadLetters(Struct):
@@ -679,7 +686,8 @@ class ListDeadLetters(Struct):
 
 def _show_dead_letters(body: Any, args: object) -> str:
     older = "\n(older dead letters are omitted)" if body.get("more") else ""
-    return tables.rows(body["dead_letters"], "no dead letters") + older
+    silent = "".join(f"\n(host {host} did not list its own)" for host in body.get("unanswered", ()))
+    return tables.rows(body["dead_letters"], "no dead letters") + older + silent
 
 
 @Operation(
@@ -694,7 +702,7 @@ def _show_dead_letters(body: Any, args: object) -> str:
 async def dead_letters(call: Call, request: ListDeadLetters) -> dict[str, Any]:
     """List messages, reminders and notices that could not be handled.
 
-    These [dead letters](agents.md#dead-letters) are stored in the Raft group and on this host.
+    These [dead letters](agents.md#dead-letters) are those of the Raft group and of all hosts.
     `more` is true if older ones were omitted.
     """
     return await _dead_letters(call, None, request.skip, request.limit)
@@ -718,16 +726,42 @@ class RetriedDeadLetter(Struct):
 async def retry_dead_letter(call: Call, request: OneDeadLetter) -> RetriedDeadLetter:
     """Redeliver a dead letter.
 
-    Send the request to the host that listed the dead letter, because some exist only there.
+    Any host accepts the request. Only a letter that is `retryable` can be redelivered.
     """
+    if letter := await _unless_repeated(call, "dead letter", request.id):
+        await letter.retry()
+    return RetriedDeadLetter(request.id)
+
+
+class DiscardedDeadLetter(Struct):
+    discarded: str
+
+
+@Operation(
+    "agents.discard_dead_letter",
+    "DELETE /v1/dead-letters/{id}",
+    python="Agents.dead_letters",
+    client="agents.discard_dead",
+    command=Command("agent discard", "id", show="dead letter {id} is discarded"),
+)
+async def discard_dead_letter(call: Call, request: OneDeadLetter) -> DiscardedDeadLetter:
+    """Delete a dead letter without delivering it.
+
+    Any host accepts the request. Returns 404 if the letter was already retried or discarded.
+    """
+    if letter := await _unless_repeated(call, "discarded dead letter", request.id):
+        await letter.discard()
+    return DiscardedDeadLetter(request.id)
+
+
+async def _unless_repeated(call: Call, scope: str, id_: str) -> ListedLetter | None:
+    """Return a dead letter, or None if an earlier request with this key has removed it."""
     group = call.group
-    id_ = request.id
     await group.read_point("linearizable", call.timeout)
     letters = await call.host.runtime.agents.parts.dead_letter_candidates(id_)
-    exists = any(letter.id == id_ for letter in letters)
+    exists = any(letter.handle == id_ for letter in letters)
     if (key := call.request_id) is not None:
-        existed = await group.once.first(f"dead letter {id_}", key, exists, call.timeout)
+        existed = await group.once.first(f"{scope} {id_}", key, exists, call.timeout)
         if existed and not exists:
-            return RetriedDeadLetter(id_)  # An earlier request with this key has retried it.
-    await find_letter(letters, id_).retry()
-    return RetriedDeadLetter(id_)
+            return None
+    return find_letter(letters, id_)

@@ -61,7 +61,7 @@ class IndexingRunCollector(RunCollector):
         machine = self._group.machine
         page, following = page_of(machine, RUNS, self._runs_from, DELETES_AT_ONCE)
         missing = [
-            indexing(row.key, run)
+            indexing(machine, row.key, run)
             for row in page
             if (run := read_run(row.value)).is_over and not is_indexed(machine, row.key, run)
         ]

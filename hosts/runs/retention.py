@@ -35,6 +35,7 @@ from quorate.hosts.runs.rows import (
     stamped,
     stored_run,
 )
+from quorate.hosts.runs.waiting_undo import owes_undo
 from quorate.hosts.user_code.value_validation import RUN_ARGUMENTS
 from quorate.hosts.workers.leader_task import LeaderTask
 
@@ -55,7 +56,7 @@ if TYPE_CHECKING:
 # A child that its parent keeps leaves the index, and returns to it when its link is deleted.
 
 ENDED: Final = "quorate.runs.ended"
-"""The index of ended runs: `time of the end*id`. A run whose undo waits has `FOREVER_MS`."""
+"""The index of ended runs: `time of the end*id`. A run that owes an undo has `FOREVER_MS`."""
 PARTS: Final = (STEPS, MAIL, PIECES, RUN_ARGUMENTS)
 """The namespaces of the other rows of a run, whose keys start with `id*`."""
 KEPT_S: Final = 7 * 86_400.0
@@ -86,9 +87,7 @@ def closing(machine: Machine, listed: KvRecord, run: RunRow | None) -> Command:
     writes = [commands.delete(listed.key, OPEN_RUNS)]
     if run is not None:
         id_ = agent_and_id(listed.key)[1]
-        if machine.kv_get(waited := _ended_key(FOREVER_MS, id_), ENDED):
-            writes += [] if run.undo_waits else [commands.delete(waited, ENDED)]
-        writes.append(indexing(id_, run))
+        writes += _reindexing(machine, id_, _index_key(machine, id_, run))
     key = open_key(run.parent[1], run.parent[0]) if run is not None and run.parent else ""
     if key and machine.kv_get(key, OPEN_RUNS) is not None:
         same.append(commands.compare(key, "exists", "=", True, ns=OPEN_RUNS))
@@ -100,26 +99,33 @@ def _ended_key(ended_ms: int, id_: str) -> str:
     return f"{max(0, ended_ms):014x}*{id_}"
 
 
-def _index_key(id_: str, run: RunRow) -> str:
-    return _ended_key(FOREVER_MS if run.undo_waits else run.changed_ms, id_)
+def _index_key(machine: Machine, id_: str, run: RunRow) -> str:
+    return _ended_key(FOREVER_MS if owes_undo(machine, id_, run) else run.changed_ms, id_)
 
 
-def awaiting_decision(machine: Machine) -> Iterator[tuple[str, RunRow]]:
-    """Yield the failed runs whose undo waits for a person. They do not expire."""
+def _reindexing(machine: Machine, id_: str, key: str) -> list[Command]:
+    """Return the writes that index a run under this key, and no longer as one that owes an undo."""
+    owing = _ended_key(FOREVER_MS, id_)
+    stale = [commands.delete(owing, ENDED)] if key != owing and machine.kv_get(owing, ENDED) else []
+    return [*stale, commands.put(key, codec.dumps(None), ns=ENDED)]
+
+
+def owing_undo(machine: Machine) -> Iterator[tuple[str, RunRow]]:
+    """Yield the ended runs whose undo waits for a person or has failed. They do not expire."""
     for listed in machine.kv_rows(_ended_key(FOREVER_MS, ""), ENDED):
         id_ = listed.key.partition("*")[2]
-        if (run := stored_run(machine, id_)) is not None and run.awaits_decision:
+        if (run := stored_run(machine, id_)) and run.is_over and owes_undo(machine, id_, run):
             yield id_, run
 
 
-def indexing(id_: str, run: RunRow) -> Command:
+def indexing(machine: Machine, id_: str, run: RunRow) -> Command:
     """Return the write that adds an ended run to the index."""
-    return commands.put(_index_key(id_, run), codec.dumps(None), ns=ENDED)
+    return commands.put(_index_key(machine, id_, run), codec.dumps(None), ns=ENDED)
 
 
 def is_indexed(machine: Machine, id_: str, run: RunRow) -> bool:
     """Return whether the index lists an ended run."""
-    return machine.kv_get(_index_key(id_, run), ENDED) is not None
+    return machine.kv_get(_index_key(machine, id_, run), ENDED) is not None
 
 
 def retention_s(machine: Machine) -> float:
@@ -161,7 +167,9 @@ def next_erasures(machine: Machine, record: KvRecord) -> list[Command]:
     why = NotFound(f"the content of run {record.key!r} was deleted")
     erased = run._replace(status="done", body=b"", answer=b"", error=error_parts(why)).encode()
     mark = [commands.put(record.key, stamped(erased), ns=RUNS)] if erased != run.encode() else []
-    return [*mark, *islice(_part_deletes(machine, record.key), DELETES_AT_ONCE - 1)]
+    if machine.kv_get(_ended_key(FOREVER_MS, record.key), ENDED):  # it owes no undo any more
+        mark += _reindexing(machine, record.key, _ended_key(run.changed_ms, record.key))
+    return [*mark, *islice(_part_deletes(machine, record.key), DELETES_AT_ONCE - 3)]
 
 
 def _part_deletes(machine: Machine, id_: str) -> Iterator[Command]:
@@ -177,7 +185,7 @@ def journal_row_deletion(machine: Machine, row: KvRecord) -> list[Command]:
     """Return the writes that delete a row of a journal, and let a child that it links expire."""
     link = link_of(read_step(row.value)) if row.key.partition("*")[2].startswith(LINK) else None
     if link and link.child and (child := stored_run(machine, link.child)) and child.is_over:
-        return [indexing(link.child, child), commands.delete(row.key, STEPS)]
+        return [indexing(machine, link.child, child), commands.delete(row.key, STEPS)]
     return [commands.delete(row.key, STEPS)]
 
 
@@ -258,8 +266,9 @@ class RunCollector(RunCleanup):
             return  # the next pass decides
         if not run.is_over:
             yield same, [unlist]
-        elif listed.key not in (_ended_key(0, id_), _index_key(id_, run)):
-            yield same, [unlist, indexing(id_, run)]  # it was retried, and ended again
+        elif listed.key not in (_ended_key(0, id_), _index_key(machine, id_, run)):
+            # It has ended again after a retry, or an earlier release ignored its failed undo.
+            yield same, [unlist, indexing(machine, id_, run)]
         elif parent is not None and is_kept_by(machine, parent, row):
             yield same_revision(parent, RUNS), [unlist]
         else:

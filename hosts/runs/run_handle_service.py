@@ -47,7 +47,6 @@ from quorate.hosts.runs.rows import (
     read_run,
     read_step,
     step_key,
-    steps_under,
     stored_run,
     waking,
     without_failed_undos,
@@ -55,7 +54,7 @@ from quorate.hosts.runs.rows import (
 from quorate.hosts.runs.schedules import with_schedule_key
 from quorate.hosts.runs.step_gate import waiting_for
 from quorate.hosts.runs.timeline import timeline_of
-from quorate.hosts.runs.waiting_undo import steps_without_undo_row, waiting_undos
+from quorate.hosts.runs.waiting_undo import not_undone
 from quorate.hosts.runs.watch import (
     RunPieces,
     RunWatch,
@@ -125,14 +124,8 @@ class RunHandleService:
         return self.describe() | found | {"waits_at": [*self._position(self._find()[1]).waits_at]}
 
     def not_undone(self) -> list[str]:
-        undos = steps_under(self._group.machine, self.id, UNDO)
-        names = [name for name, undo in undos if undo.error is not None]
-        run = stored_run(self._group.machine, self.id)
-        if run and run.awaits_decision:
-            names += waiting_undos(self._group.machine, self.id)
-        elif run and run.may_be_orphaned:
-            names += steps_without_undo_row(self._group.machine, self.id)
-        return names
+        machine = self._group.machine
+        return not_undone(machine, self.id, stored_run(machine, self.id))
 
     async def answer(self) -> Any:
         """Wait for the result, and return it as a plain value with its note."""

@@ -12,7 +12,7 @@ from quorate.core.calls.retry import ErrorClasses, group_members
 from quorate.core.errors import AgentError, QuorateError
 from quorate.hosts.agents.model.envelope import UNDO_WAITS
 from quorate.hosts.runs.child_links import is_open, links_of
-from quorate.hosts.runs.rows import UNDO, steps_under, stored_run
+from quorate.hosts.runs.rows import UNDO, RunRow, steps_under, stored_run
 
 if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine
@@ -42,6 +42,21 @@ def suggests_bug(error: BaseException, declared: ErrorClasses) -> bool:
     if isinstance(error, AgentError):
         return any(error.type == kind.__name__ for kind in MISTAKES)
     return type(error) in MISTAKES
+
+
+def not_undone(machine: Machine, id_: str, run: RunRow | None) -> list[str]:
+    """Return the steps and the children of a run whose undo has failed, waits, or never ran."""
+    names = [name for name, undo in steps_under(machine, id_, UNDO) if undo.error is not None]
+    if run and run.awaits_decision:
+        names += waiting_undos(machine, id_)
+    elif run and run.may_be_orphaned:
+        names += steps_without_undo_row(machine, id_)
+    return names
+
+
+def owes_undo(machine: Machine, id_: str, run: RunRow) -> bool:
+    """Return whether an ended run still has effects that it should have undone."""
+    return run.status != "done" and (run.undo_waits or bool(not_undone(machine, id_, run)))
 
 
 def waiting_undos(machine: Machine, id_: str) -> list[str]:

@@ -116,6 +116,19 @@ class JobReads:
                 name, ids = codec.loads(index.get(key) or b"")
                 yield from ids if name == queue else ()
 
+    def dead_since_ms(self, queue: str, limit: int) -> list[int]:
+        """Return when each of the first dead letters was last attempted, unless it expires."""
+        if not self._table.queue(queue).failed:
+            return []
+        prefix = job_rows.FAILED + f"{queue}*".encode()
+        keys = self._table.index.keys(prefix, limit=limit)
+        rows = filter(None, (self.row(queue, key[len(prefix) :].decode()) for key in keys))
+        return [
+            row.renewed_ms or row.at_us // 1000
+            for row in rows
+            if row.status == "failed" and not row.due_ms
+        ]
+
     def rules(self, queue: str) -> QueueRules:
         return self._table.queue(queue).rules
 

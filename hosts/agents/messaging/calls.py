@@ -92,6 +92,7 @@ class Calls:
         self._handled_tells = parts.activations.handled_tells
         self._classes = parts.classes
         self._directory = parts.directory
+        self._dead_letters = parts.dead_letters
         self._on_dead = parts.dead_letters.add
 
         self.asks = 0
@@ -244,6 +245,10 @@ class Calls:
         if method in self._classes.checked:
             method = self._methods.check(target, method, args, kwargs, options)
         delivery = options.get("delivery") if options else None
+        letters = self._dead_letters
+        if (letters.full_here or letters.full_in_group) and delivery != "at_most_once":
+            # A client would only add the refused tell to the group's dead letters.
+            letters.check_room(target, in_group=not is_relayed)
         if delivery != "at_most_once" and (delivery or self.guaranteed.joins_commit(target)):
             self.own_loop.call(
                 partial(self.guaranteed.tell, target, method, args, kwargs, options or {})

@@ -309,6 +309,7 @@ class GuaranteedSender(TaskOwner):
             raise error
         body = wire.encode_call(args, kwargs, method)
         receipt = options[RECEIPT]
+        self._dead_letters.check_room(target)
         key = self._next_key(target, self._process, 0, body, options)
         (stored,), _ = await self._group.large.store(line_of(key), [""], [body], INLINE_BYTES_MAX)
         sender = Sender(self._context.host_id)
@@ -480,9 +481,11 @@ class GuaranteedSender(TaskOwner):
 
         Raises:
             Unavailable: The group cannot be reached.
+            Overloaded: This host has no room for it, so the client keeps it.
         """
         self._group.failures.totals["messages"] += 1  # the client has logged it
         if "request_id" in options or len(durable.body) + len(durable.start) > STORED_BYTES_MAX:
+            self._dead_letters.check_room(target, in_group=False)
             options = {name: value for name, value in options.items() if name != CALLER}
             retry = Retry(
                 durable.tries, delay=durable.delay_ms / 1000, delay_max=durable.delay_max_ms / 1000

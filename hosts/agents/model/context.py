@@ -59,7 +59,7 @@ class AgentSettings:
     calls_pending_max: int = 1_000_000
     """The maximum number of unanswered asks from this host."""
     dead_letters_max: int = 1000
-    """How many lost tells a host lists. They cannot be retried."""
+    """How many lost `at_most_once` tells a host lists. They cannot be retried."""
     drain_timeout_s: float = 30.0
     standstill_max_s: float = 5.0
 

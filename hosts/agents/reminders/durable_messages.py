@@ -109,7 +109,8 @@ class _Line:
 class DurableMessages(Deliveries):
     """Delivers the stored messages for one host's agents.
 
-    `start(name, DurableMessage.start)` starts an agent that does not exist.
+    `start(name, DurableMessage.start)` starts an agent that does not exist. `full` receives the
+    classes whose stored dead letters fill their limit.
     """
 
     what = "message"
@@ -121,6 +122,7 @@ class DurableMessages(Deliveries):
         this_host: DeliveryHost,
         directory: Directory,
         start: Callable[[str, bytes], Awaitable[object]],
+        full: set[str],
     ) -> None:
         super().__init__(context, this_host)
         self._directory = directory
@@ -129,7 +131,7 @@ class DurableMessages(Deliveries):
         self._handling: dict[str, Turn] = {}
         """The key of a message whose method has returned -> its turn, until the commit ends."""
         self._tidying = False
-        self.dead_letters = StoredDeadLetters(context)
+        self.dead_letters = StoredDeadLetters(context, full)
 
     def _binding(self, name: str) -> AgentRecord | None:
         return self._directory.lookup(name)
@@ -428,23 +430,24 @@ class DurableMessages(Deliveries):
     # --- cleanup ----------------------------------------------------------------------------------
 
     def on_beat(self) -> None:
-        """Forget idle lines, and start the leader's cleanup."""
+        """Forget idle lines, and start the cleanup."""
         if len(self._lines) > 2 * len(self.schedule) + LINES_KNOWN_MAX:
             lines = self._lines.items()
             has = self.schedule.has
             self._lines = {prefix: line for prefix, line in lines if any(map(has, line.queued))}
-        if self._group.leads and not self._tidying:
+        if not self._tidying and (self._group.leads or self.dead_letters.needs_measuring):
             self._tidying = True
             self._spawn(self._tidy(), "clean up messages")
 
     async def _tidy(self) -> None:
-        """On the leader, clean up each line and the dead letters."""
+        """Measure the dead letters. On the leader, also clean up each line."""
         try:
-            for line in self._stored_lines(""):
-                await self._tidy_messages(line)
-                await asyncio.sleep(0)
-            await self._tidy_stops()
-            await self.dead_letters.trim()
+            if self._group.leads:
+                for line in self._stored_lines(""):
+                    await self._tidy_messages(line)
+                    await asyncio.sleep(0)
+                await self._tidy_stops()
+            await self.dead_letters.measure()
         finally:
             self._tidying = False
 

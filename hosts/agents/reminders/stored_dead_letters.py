@@ -1,4 +1,4 @@
-"""Lists, retries and trims the dead letters that the Raft group stores.
+"""Lists, measures, retries and discards the dead letters that the Raft group stores.
 
 Such a letter is the row of its message, marked in place, and a row in the index `DEAD`.
 """
@@ -16,8 +16,9 @@ from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.values import codec
 from quorate.hosts.agents.messaging.dead_letters import (
+    Action,
     DeadLetter,
-    RetryableLetter,
+    ListedLetter,
     letter_id,
     owner_of,
 )
@@ -31,7 +32,7 @@ from quorate.hosts.agents.model.durable_message import (
     read_message,
     target_of,
 )
-from quorate.hosts.agents.model.transactions import same_version, transact
+from quorate.hosts.agents.model.transactions import deletion_of, same_version, transact
 from quorate.hosts.user_code.value_validation import loaded
 
 if TYPE_CHECKING:
@@ -40,7 +41,9 @@ if TYPE_CHECKING:
 
 PAGE_ROWS: Final = 16
 DEAD_ROWS: Final = 1000
-"""How many dead letters a cleanup reads on average."""
+"""How many dead letters a cleanup decodes on average."""
+KNOWN_ROW_RATIO: Final = 0.05
+"""The cost of a dead letter that was measured before, relative to that."""
 CALL_S: Final = 5.0
 CLEANUP: Final = "the cleanup of stored messages"
 
@@ -56,12 +59,17 @@ async def delete_rows(context: AgentContext, keys: Sequence[str], namespace: str
 class StoredDeadLetters:
     """Those dead letters, as one host sees them."""
 
-    def __init__(self, context: AgentContext) -> None:
+    def __init__(self, context: AgentContext, full: set[str]) -> None:
         self._context = context
+        self._full = full
+        """The owners whose dead letters fill their limit. This object updates the set."""
+        self._measured: dict[str, tuple[int, str, int]] = {}
+        """The key of a row in `DEAD` -> its revision, its `owner_of` and its letter's bytes."""
+        self._sizes: Counter[str] = Counter()
         self._group = context.group
         self._listed: dict[str, str] = {}
         """The ID of each dead letter that was last listed -> the key of its row in `DEAD`."""
-        self._dead_credit_rows = 0
+        self._dead_credit_rows = 0.0
         """While it is negative, the cleanups pay for the last count of the dead letters."""
 
     async def add(self, row: KvRecord, message: DurableMessage, why: str) -> None:
@@ -80,36 +88,58 @@ class StoredDeadLetters:
                 text = f"message {row.key!r} was dead-lettered"
                 self._group.failures.failed("messages", text, why)
 
-    async def trim(self) -> None:
-        """Trim the dead letters of each class to their limit, oldest first."""
+    @property
+    def needs_measuring(self) -> bool:
+        """Whether there are dead letters, or were at the last measurement."""
+        return bool(self._measured or self._group.machine.kv_range(ns=DEAD, limit=1))
+
+    async def measure(self) -> None:
+        """Find the classes whose dead letters fill their limit. Each letter is decoded once."""
         self._dead_credit_rows = min(0, self._dead_credit_rows + DEAD_ROWS)
         if self._dead_credit_rows:
             return
-        group = self._group
+        measured: dict[str, tuple[int, str, int]] = {}
         sizes: Counter[str] = Counter()
-        for row in group.machine.kv_rows_reverse("", DEAD):
-            self._dead_credit_rows -= 1
-            if not self._dead_credit_rows % PAGE_ROWS:
+        for count, row in enumerate(self._group.machine.kv_rows("", DEAD), 1):
+            if not count % PAGE_ROWS:
                 await asyncio.sleep(0)
-            if not (dead := self._read_dead(row.key)):
-                await delete_rows(self._context, [row.key], DEAD)
-                continue
-            record, message = dead
-            key = record.key
-            owner = owner_of(group, target_of(key), read_stamped(row.value)[1])
-            large_bytes = size_of(message.body) - len(message.body)
-            sizes[owner] += durable_message.DEAD_OVERHEAD_BYTES + len(record.value) + large_bytes
-            if sizes[owner] <= durable_message.DEAD_BYTES_MAX:
-                continue
-            command = commands.txn(
-                [same_version(record, AGENT_MESSAGES)],
-                [commands.delete(key, AGENT_MESSAGES), commands.delete(row.key, DEAD)],
-            )
-            with self._context.error_log.attempt(CLEANUP):
-                await group.propose(command, 2 * len(row.key), CALL_S)
-                group.failures.dead_letters_deleted(owner, group.clock.monotonic())
+            size = self._measured.get(row.key)
+            self._dead_credit_rows -= KNOWN_ROW_RATIO if size else 1
+            if size is None or size[0] != row.mod_revision:
+                size = self._size_of(row)
+            if size:
+                measured[row.key] = size
+                sizes[size[1]] += size[2]
+            elif self._group.leads:
+                command = deletion_of([row], DEAD)
+                with self._context.error_log.attempt(CLEANUP):
+                    await self._group.propose(command, 2 * len(row.key), CALL_S)
+        self._measured = measured
+        self._sizes = sizes
+        self._note_full()
 
-    def read(self, name: str | None) -> Iterator[DeadLetter | None]:
+    def _size_of(self, row: KvRecord) -> tuple[int, str, int] | None:
+        if not (dead := self._read_dead(row.key)):
+            return None
+        record, message = dead
+        owner = owner_of(self._group, target_of(record.key), read_stamped(row.value)[1])
+        large_bytes = size_of(message.body) - len(message.body)
+        size_bytes = durable_message.DEAD_OVERHEAD_BYTES + len(record.value) + large_bytes
+        return row.mod_revision, owner, size_bytes
+
+    def _note_full(self) -> None:
+        self._full.clear()
+        limit_bytes = durable_message.DEAD_BYTES_MAX
+        self._full.update(owner for owner, size in self._sizes.items() if size >= limit_bytes)
+
+    def oldest_s(self) -> float:
+        """Return how long ago the message of the oldest dead letter was sent, or 0."""
+        for row in self._group.machine.kv_range(ns=DEAD, limit=PAGE_ROWS):
+            if dead := self._read_dead(row.key):
+                return (self._group.time.now_ms() - dead[1].at_ms) / 1000
+        return 0.0
+
+    def read(self, name: str | None) -> Iterator[ListedLetter | None]:
         """Read the dead letters that the Raft group stores for an agent or all, oldest first.
 
         A row that is skipped yields None, so that the reader can pause after any row.
@@ -122,7 +152,7 @@ class StoredDeadLetters:
                 self._listed[letter.id] = row.key
             yield letter
 
-    def with_id(self, id_: str) -> list[DeadLetter]:
+    def with_id(self, id_: str) -> list[ListedLetter]:
         """Return the dead letter with this ID, if it was listed here."""
         letter = self._letter(self._listed.pop(id_, ""))
         return [letter] if letter else []
@@ -133,7 +163,7 @@ class StoredDeadLetters:
         message = record and read_message(record.value)
         return (record, message) if record and message and message.why else None
 
-    def _letter(self, listed: str) -> DeadLetter | None:
+    def _letter(self, listed: str) -> ListedLetter | None:
         if not (dead := self._read_dead(listed)):
             return None
         record, message = dead
@@ -145,21 +175,27 @@ class StoredDeadLetters:
         # A periodic reminder rewrites its letter. Others get a new ID each time they fail.
         id_ = letter_id(key if kind == "reminder" else f"{key} {record.version}")
         body = loaded(self._group.machine, message.body)
-        return RetryableLetter.of(letter, id_, body, partial(self._again, listed))
+        return ListedLetter.of(letter, id_, body, partial(self._act, listed))
 
-    async def _again(self, listed: str) -> None:
+    async def _act(self, listed: str, action: Action) -> None:
         key = listed.partition("*")[2]
         if not (dead := self._read_dead(listed)):
             raise Refused(f"the message to agent {target_of(key)!r} is no longer a dead letter")
         record, message = dead
-        data = _rewritten(record, message, "")
-        command = commands.txn(
-            [same_version(record, AGENT_MESSAGES)],
-            [commands.put(key, data, ns=AGENT_MESSAGES), commands.delete(listed, DEAD)],
-        )
-        what = f"send a message to agent {target_of(key)!r} again"
-        if not await transact(self._group, command, 2 * len(listed) + len(data), None, what):
+        if action == "retry":
+            write = commands.put(key, _rewritten(record, message, ""), ns=AGENT_MESSAGES)
+        else:
+            write = commands.delete(key, AGENT_MESSAGES)
+        same = same_version(record, AGENT_MESSAGES)
+        command = commands.txn([same], [write, commands.delete(listed, DEAD)])
+        size_bytes = 2 * len(listed) + (len(record.value) if action == "retry" else 0)
+        what = f"{action} a dead letter of agent {target_of(key)!r}"
+        if not await transact(self._group, command, size_bytes, None, what):
             raise Refused(f"the dead letter of agent {target_of(key)!r} has changed meanwhile")
+        if size := self._measured.get(listed):  # the caller need not wait for a measurement
+            self._measured[listed] = 0, size[1], 0
+            self._sizes[size[1]] -= size[2]
+            self._note_full()
 
 
 def _rewritten(row: KvRecord, message: DurableMessage, why: str) -> bytes:

@@ -5,7 +5,7 @@ later component is passed as a lambda, which looks that component up only when i
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import Any
 
@@ -25,10 +25,11 @@ from quorate.hosts.agents.health.state_copies import StateCopies
 from quorate.hosts.agents.messaging.anonymous import AnonymousAgents
 from quorate.hosts.agents.messaging.call_deadlines import CallDeadlines
 from quorate.hosts.agents.messaging.calls import Calls
-from quorate.hosts.agents.messaging.dead_letters import DeadLetter, DeadLetters, oldest_first
+from quorate.hosts.agents.messaging.dead_letters import DeadLetters, ListedLetter, oldest_first
 from quorate.hosts.agents.messaging.deadlocks import DeadlockDetector
 from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
 from quorate.hosts.agents.messaging.inbox import Inbox
+from quorate.hosts.agents.messaging.peer_dead_letters import PeerDeadLetters
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.messaging.streams import Streams
 from quorate.hosts.agents.migration.code_search import CodeSearch
@@ -96,6 +97,7 @@ class AgentComponents:
         self.lease = HostLease(context, self.classes)
         self.states = AgentStates(context, self.bindings, is_unfinished)
         self.dead_letters = DeadLetters(context.settings.dead_letters_max, context.group)
+        self.peer_dead_letters = PeerDeadLetters(context, self.dead_letters)
         self._add_activations(context)
         self._add_messaging(context)
         self._add_background_work(context, queues, topics)
@@ -205,6 +207,7 @@ class AgentComponents:
             this_host,
             self.directory,
             lambda name, start: start_stored(self.agents, name, start),
+            self.dead_letters.full_in_group,
         )
         self.local_runs = LocalRuns(context, this_host, self.bindings, self.calls.method_of)
         self.schedules = Schedules(context)
@@ -278,18 +281,21 @@ class AgentComponents:
         self.code_search = CodeSearch(context, self, self.placement, self.migration)
         self.minority = Minority(context, self)
 
-    async def read_dead_letters(self, name: str | None) -> list[DeadLetter]:
+    async def read_dead_letters(
+        self, name: str | None, of_peers: Iterable[ListedLetter] = ()
+    ) -> list[ListedLetter]:
         """As `Agents.dead_letters`, but in slices, between which the host keeps serving."""
-        letters: list[DeadLetter | None] = [*self.dead_letters.all()]
+        letters: list[ListedLetter | None] = [*self.dead_letters.all(), *of_peers]
         stored = self.durable_messages.dead_letters.read(name)
         while batch := list(islice(stored, SLICE_ITEMS_MAX)):
             letters += batch
             await asyncio.sleep(0)
         return oldest_first(letters, name)
 
-    async def dead_letter_candidates(self, id_: str) -> list[DeadLetter]:
+    async def dead_letter_candidates(self, id_: str) -> list[ListedLetter]:
         """Return dead letters that include the one with this ID, if it exists."""
         known = self.dead_letters.with_id(id_) or self.durable_messages.dead_letters.with_id(id_)
+        known = known or (await self.peer_dead_letters.read(None, 1, id_=id_)).letters
         return known or await self.read_dead_letters(None)
 
     def _reports(self) -> list[Any]:

@@ -68,10 +68,21 @@ def report_of(
         "waits_for_copies": runtime.bootstrap.waits_for_copies(),
         "eviction": _eviction(runtime),
         "lost_tells": _sendable(runtime.agents.parts.dead_letters.describe_losses()),
+        **_dead_letters(runtime, is_in_service=status["in_service"]),
         "deletions": runtime.group.failures.recent_deletions(runtime.clock.monotonic()),
         "full_journals": runtime.agents.parts.local_runs.full_journals(),
         "lasting_errors": error_log[:PERSISTENT_ERRORS_MAX],
         "lasting_errors_count": len(error_log),
+    }
+
+
+def _dead_letters(runtime: Runtime, *, is_in_service: bool) -> dict[str, Any]:
+    parts = runtime.agents.parts
+    stored = parts.durable_messages.dead_letters
+    return {
+        "letters_full": sorted(parts.dead_letters.full_here | parts.dead_letters.full_in_group),
+        "oldest_letter_s": parts.dead_letters.oldest_s(),
+        "oldest_stored_letter_s": stored.oldest_s() if is_in_service else 0.0,
     }
 
 

@@ -6,7 +6,7 @@ const WORST_ROWS = 10;
 
 function agentsView(all, place) {
   if (place.agent) return agentView(all, place.agent);
-  if (place.letters) return [row(link("← All agents", { view: "agents" })), agentLetters(all, place)];
+  if (place.letters) return [row(link("← All agents", { view: "agents" })), agentLetters(place)];
   const letters = known("failures").value?.agents;
   if (!all.agents) return card("Agents", note("This host is out of service: use another host."));
   const total = field => sum(reportsOf(all), one => one.agents[field]);
@@ -22,14 +22,24 @@ function agentsView(all, place) {
   ];
 }
 
-const agentLetters = (all, { after }) => card(["Dead-lettered messages", remark("newest first")],
-  liveOrLast(paged("dead-letters", { skip: after }), ({ dead_letters: letters, more }) => [
-    table(["When", "Agent", "Method", "Sender", "Error", "ID"], letters.toReversed().map(one =>
+const agentLetters = ({ after }) => card(["Dead-lettered messages", remark("newest first")],
+  liveOrLast(paged("dead-letters", { skip: after }), ({ dead_letters: letters, more, unanswered }) => [
+    table(["When", "Agent", "Method", "Sender", "Error", "ID", ""], letters.toReversed().map(one =>
       [time(one.at), agentLink(one.target), one.method, one.sender, foldedText(one.why),
-        one.id ? h("code", one.id) : "not kept"]), "None.", "letters"),
+        h("code", one.id), letterActions(one)]), "None.", "letters"),
     pager(more && (+after || 0) + letters.length),
-    note(sentence("To deliver one again: `quorate agent retry ID`."))]),
-  lettersElsewhere(all));
+    unanswered.map(host => note(`Host ${host} did not list the dead letters in its memory.`))]));
+
+const letterActions = ({ id, method, target, retryable }) => h("div.row.actions",
+  retryable && order("Retry", {
+    where: path`dead-letters/${id}/retry`, question: `Deliver ${method} to ${target} again?`,
+    done: () => `The dead letter ${id} is being delivered again.`,
+  }),
+  order("Discard", {
+    where: path`dead-letters/${id}`, method: "DELETE",
+    question: `Discard ${method} to ${target}? This cannot be undone.`,
+    done: () => `The dead letter ${id} was discarded.`,
+  }));
 
 function classesCard({ agents: { classes, walked, total }, hosts }) {
   const cell = (kind, host) => {

@@ -7,7 +7,7 @@ function clusterView(all) {
   return [
     h("div.hosts", all.hosts.map(host => hostCard(all, host))),
     h("section", { id: "failures" }, h("h2", "Stored failures"),
-      liveOrLast("failures", failureList), lettersElsewhere(all)),
+      liveOrLast("failures", failureList)),
     chartsCard(),
     pair(linksCard(all), groupCard(all)),
     card("Latest events", eventList(all.events, 6), h("p", link("All events", { view: "events" }))),
@@ -33,13 +33,6 @@ function failureList({ runs, undos, undos_more, agents, ...byName }) {
     Topics: links(topics, topic => ({ view: "topics", topic })),
   })];
 }
-
-/** Some dead letters are only in the memory of one host, which alone can list them. */
-const lettersElsewhere = all => all.hosts
-  .filter(host => host.id != all.host && host.report?.agents.dead_letters > 0)
-  .map(host => h("p", `Host ${host.id} has had ${count(host.report.agents.dead_letters, "more dead letter")} `,
-    "since it started, which only it can list. ", host.admin
-      && h("a", { href: `${pageOf(host)}/${address({ view: "agents", letters: "all" })}` }, "Show them")));
 
 function hostCard(all, host) {
   const { id, report, states } = host, load = report?.load, disk = report?.disk;

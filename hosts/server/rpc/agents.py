@@ -16,7 +16,7 @@ from quorate.core.machine.commands import Policy
 from quorate.core.system.tasks import retrieve_error
 from quorate.core.telemetry import tracing
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT
-from quorate.hosts.agents.messaging.dead_letters import RetryableLetter, find_letter
+from quorate.hosts.agents.messaging.dead_letters import find_letter
 from quorate.hosts.agents.messaging.options import CHECKS
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.agents.model.durable_message import WHY_CHARS_MAX, DurableMessage
@@ -40,6 +40,7 @@ from quorate.hosts.api.stored_starts import encode_start
 from quorate.hosts.client.frames import PATIENT_OPTION, keeps_tells
 from quorate.hosts.server.rpc.call import Call
 
+PAGE_LETTERS = 10_000
 METHOD_CHARS_MAX: Final = 256
 SECONDS_MAX: Final = 365 * 86_400
 OPTIONS: Final = {
@@ -198,10 +199,13 @@ async def dead_letters(call: Call, name: str | None) -> list[tuple[Any, ...]]:
 async def older_dead_letters(call: Call, name: str | None, skip: int) -> list[tuple[Any, ...]]:
     """Return the dead letters before the newest `skip` that fit into a response, oldest first."""
     await call.host.runtime.group.read_point("linearizable", call.left_s)
-    letters = await call.host.runtime.agents.parts.read_dead_letters(name)
-    budget, found = PageBudget(len(letters)), list[tuple[Any, ...]]()
+    parts = call.host.runtime.agents.parts
+    peers = await parts.peer_dead_letters.read(name, skip + PAGE_LETTERS, with_arguments=True)
+    letters = await parts.read_dead_letters(name, peers.letters)
+    budget, found = PageBudget(PAGE_LETTERS), list[tuple[Any, ...]]()
     for letter in letters[::-1][skip:]:
-        row = (*letter, letter.id, letter.body if isinstance(letter, RetryableLetter) else b"")
+        # The previous release ignores the last field of a letter without an ID.
+        row = (*letter, letter.id, letter.handle.encode() if letter.body is None else letter.body)
         if not budget.take(row):
             break
         found.append(row)
@@ -210,6 +214,11 @@ async def older_dead_letters(call: Call, name: str | None, skip: int) -> list[tu
 
 async def retry_dead(call: Call, id_: str) -> None:
     await find_letter(await call.host.runtime.agents.parts.dead_letter_candidates(id_), id_).retry()
+
+
+async def discard_dead(call: Call, id_: str) -> None:
+    letters = await call.host.runtime.agents.parts.dead_letter_candidates(id_)
+    await find_letter(letters, id_).discard()
 
 
 async def stream(call: Call, message: Message) -> None:

@@ -41,6 +41,14 @@ class Page(Account):
     pass
 
 
+def is_refused(tell, *args):
+    try:
+        tell(*args)
+    except quorate.Overloaded:
+        return True
+    return False
+
+
 @pytest.mark.parametrize("entry", ["client", "http", "retry"])
 async def test_listing_dead_letters_yields_to_the_event_loop(monkeypatch, entry):
     async with VirtualCluster.local(1) as cluster:
@@ -87,7 +95,10 @@ async def test_dead_letters_of_stopped_agents_count_to_their_class(monkeypatch, 
             await pause(3)
             await agents.stop(name)
         await pause(30)
-        assert [one.target for one in agents.dead_letters()] == ["account"] * 2 + ["page"] * 5
+        assert [one.target for one in agents.dead_letters()] == ["account"] * 2 + ["page"] * 9
+        (await agents.start(Account, "account")).tell.send(0, "")
+        page = await agents.start(Page, "page")
+        assert is_refused(page.tell.send, 0, "")
 
 
 @pytest.mark.parametrize(
@@ -99,7 +110,7 @@ async def test_dead_letters_of_stopped_agents_count_to_their_class(monkeypatch, 
             {"entry": "client"},
         ),
         (
-            ("quorate.hosts.agents.reminders.stored_dead_letters.read_stamped", lambda _: (0, b"")),
+            ("quorate.hosts.agents.reminders.stored_dead_letters.owner_of", lambda *_: ""),
             test_dead_letters_of_stopped_agents_count_to_their_class,
             {"method": "send"},
         ),

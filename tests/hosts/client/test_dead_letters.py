@@ -125,3 +125,23 @@ async def test_retrying_a_listed_letter_reads_no_other(monkeypatch):
         for letter in letters:
             await letter.retry()
         await until(lambda: Mailer.calls.count("one") == Mailer.calls.count("two") == 3)
+
+
+@scenario
+async def test_a_letter_that_cannot_be_retried_is_discarded_through_each_interface():
+    async with hosts() as cluster, quorate.connect(ports(cluster), **PATIENT) as client:
+        host = cluster.hosts["a"]
+        mailer = await host.agents.start(Mailer, "mailer")
+        for _ in range(3):
+            mailer.tell.send(None)
+        await until(lambda: len(host.agents.dead_letters()) == 3)
+        await (await client.agents.dead_letters())[0].discard()
+        url = f"http://{host.admin_address}/v1/dead-letters"
+        async with aiohttp.ClientSession() as http:
+            async with http.get(url) as answer:
+                first, second = (await answer.json())["dead_letters"]
+            async with http.delete(f"{url}/{first['id']}") as answer:
+                assert (answer.status, first["retryable"]) == (200, False)
+        words = ["agent", "discard", second["id"], "--admin", host.admin_address]
+        assert await _command(build().parse_args(words)) == 0
+        assert host.agents.dead_letters() == []

@@ -2,11 +2,14 @@
 
 import asyncio
 from contextlib import contextmanager
+from types import SimpleNamespace
 
 from quorate.core.machine import commands
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.hosts.runs import retention, rows
+
+NO_ROWS = SimpleNamespace(kv_rows=lambda *_, **__: (), kv_range=lambda *_, **__: [])
 
 
 def writes_of(id_, status, at_ms, *, agent="nobody", due_ms=rows.FOREVER_MS, indexed=False):
@@ -16,7 +19,7 @@ def writes_of(id_, status, at_ms, *, agent="nobody", due_ms=rows.FOREVER_MS, ind
     run = run._replace(suspended="changed" if status == "suspended" else "")
     row, opened = rows.opening(id_, run, due_ms if status == "waiting" else 0)
     if indexed:
-        return [row, retention.indexing(id_, run)]
+        return [row, retention.indexing(NO_ROWS, id_, run)]
     return [row, commands.delete(rows.open_key(agent, id_), OPEN_RUNS) if is_over else opened]
 
 

@@ -40,6 +40,7 @@ CHANGES: dict[str, tuple[str, object]] = {
     "post_v1_agents_name_call": ("agents/till/call", {"method": "pay", "args": [250]}),
     "put_v1_agents_name_meta": ("agents/till/meta", {"city": "Bern"}),
     "post_v1_dead_letters_id_retry": ("dead-letters/{letter}/retry", None),
+    "delete_v1_dead_letters_id": ("dead-letters/{letter}", None),
     "post_v1_runs": ("runs", WAIT),
     "post_v1_runs_id_send": ("runs/post_v1_runs/send", {"name": "note"}),
     "post_v1_runs_id_cancel": ("runs/post_v1_runs/cancel", None),

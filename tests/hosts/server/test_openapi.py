@@ -101,6 +101,7 @@ async def _make(ask: Tour) -> None:
     await ask("POST /v1/agents/{name}/call", {"method": "note", "tell": True}, name="nobody")
     await ask("POST /v1/agents/{name}/call", {"method": "note", "args": [2]})
     await ask("POST /v1/dead-letters/{id}/retry", id="nothing", no=404)
+    await ask("DELETE /v1/dead-letters/{id}", id="nothing", no=404)
     await ask("POST /v1/agents/{name}/move", {"to": "a"})
     await ask("PUT /v1/agents/{name}/meta", {"city": "Bern"})
     await ask("POST /v1/agents/{name}/restart")

@@ -92,7 +92,7 @@ async def test_a_mutating_request_can_be_resent_to_another_host() -> None:
                     queue = cluster.hosts["a"].queue("q", retry=1)
                     await queue.put(1, request_id=verb)
                     body = {"token": (await anext(queue.take(ttl=600))).token}
-                if name == "post_v1_dead_letters_id_retry":
+                if "_v1_dead_letters_id" in name:
                     agents = cluster.hosts["a"].agents
                     agents.get("till").options(delivery="at_least_once", retry=1).tell.pay("x")
                     await until(agents.dead_letters)

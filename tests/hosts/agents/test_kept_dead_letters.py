@@ -1,0 +1,153 @@
+"""A dead letter stays until it is retried or discarded, and every host can do both."""
+
+from types import SimpleNamespace
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.hosts.agents.model import durable_message
+from quorate.hosts.operations import agents as http
+from quorate.hosts.server.rpc import agents as rpc
+from tests.async_tests import run_test
+from tests.hosts.agents.test_many_dead_letters import is_refused
+from tests.hosts.runs.hosts import pause
+from tests.scenarios import FAST
+
+pytestmark = pytest.mark.slow
+
+TEXT = "x" * 1000
+ONCE = {"delivery": "exactly_once", "retry": 1}
+LETTERS = "quorate.hosts.agents.messaging.dead_letters"
+
+
+class Printer(quorate.Agent):
+    async def jam(self, text):
+        raise OSError(text)
+
+    async def relay(self, text):
+        self.agents.get("printer").options(**ONCE).tell.jam(text)
+
+
+class Clerk(Printer):
+    pass
+
+
+SENDS = {
+    "stored": lambda agents: agents.get("clerk").relay(TEXT),
+    "guaranteed": lambda agents: agents.get("printer").options(**ONCE).tell.jam(TEXT),
+    "plain": lambda agents: agents.get("printer").tell.jam(TEXT),
+}
+
+
+async def send(host, kind):
+    """Send a tell that fails. Return whether it was accepted."""
+    try:
+        if asked := SENDS[kind](host.agents):
+            await asked
+    except quorate.Overloaded:
+        return False
+    await pause(1)
+    return True
+
+
+async def start(cluster):
+    await cluster.hosts["a"].agents.start(Printer, "printer")
+    await cluster.hosts["a"].agents.start(Clerk, "clerk")
+
+
+async def listed(host):
+    return await http._dead_letters(SimpleNamespace(host=host), None)
+
+
+async def problems(host):
+    return [problem.kind for problem in (await host.health()).problems]
+
+
+@pytest.mark.parametrize("kind", SENDS)
+async def test_a_full_class_refuses_tells_and_loses_no_letter(monkeypatch, kind):
+    monkeypatch.setattr(durable_message, "DEAD_BYTES_MAX", 6000)
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        await start(cluster)
+        away = (await cluster.hosts["a"].agents.whereis("printer")).host
+        host = next(host for host in cluster.hosts.values() if host.id != away)
+        accepted = sum([await send(host, kind) for _ in range(12)])
+        letters = (await listed(host))["dead_letters"]
+        assert 2 < accepted < 12 and len(letters) == accepted
+        assert await problems(host) == ["dead_letters_full"]
+        assert not is_refused(host.agents.get("clerk").tell.relay, "another class")
+        await pause(1)
+        for letter in (await listed(host))["dead_letters"]:
+            await rpc.discard_dead(SimpleNamespace(host=host), letter["id"])
+        await pause(6)  # the other hosts measure the stored letters again
+        assert not (await listed(host))["dead_letters"] and not await problems(host)
+        assert await send(host, kind)
+
+
+async def test_only_tells_that_were_sent_at_most_once_are_pushed_out():
+    async with VirtualCluster.local(1) as cluster:
+        agents = cluster.hosts["a"].agents
+        cluster.hosts["a"].runtime.agents.parts.dead_letters._lost_max = 2
+        await start(cluster)
+        for delivery in ({}, {"delivery": "at_most_once"}):
+            for _ in range(5):
+                agents.get("printer").options(**delivery).tell.jam("")
+        await pause(1)
+        assert len(agents.dead_letters()) == 5 + 2
+
+
+async def test_any_host_lists_and_retries_the_letters_of_another():
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        await start(cluster)
+        await send(cluster.hosts["b"], "guaranteed")
+        call = SimpleNamespace(host=cluster.hosts["c"], left_s=5)
+        rows = await rpc.dead_letters(call, "printer")
+        assert len(rows) == 1 and TEXT.encode() in rows[0][-1]
+        await rpc.retry_dead(call, rows[0][-2])
+        await pause(1)
+        (again,) = (await listed(call.host))["dead_letters"]
+        assert again["id"] != rows[0][-2]
+        await cluster.hosts["b"].kill()
+        assert (await listed(call.host))["unanswered"] == ["b"]
+
+
+@pytest.mark.parametrize("kind", [*SENDS, "job"])
+async def test_health_reports_a_dead_letter_once_it_is_old(monkeypatch, kind):
+    for module in ("api.health", "node.health.blocked_work"):
+        monkeypatch.setattr(f"quorate.hosts.{module}.OLD_S", 10)
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        await start(cluster)
+        if kind == "job":
+            job = await host.queue("q", retry=1).put(0, delay=12)
+            await (await anext(host.queue("q").take())).fail("no paper")
+            discard = job.cancel
+        else:
+            await send(host, kind)
+            discard = host.agents.dead_letters()[0].discard
+        assert not await problems(host)
+        await pause(12)
+        assert await problems(host) == ["old_dead_letters"]
+        await discard()
+        assert not await problems(host) and not host.agents.dead_letters()
+
+
+@pytest.mark.parametrize(
+    ("bug", "test", "arguments"),
+    [
+        (
+            (f"{LETTERS}.DeadLetters.check_room", lambda *_, **__: None),
+            test_a_full_class_refuses_tells_and_loses_no_letter,
+            {"kind": "stored"},
+        ),
+        (
+            (f"{LETTERS}.DeadLetters.oldest_s", lambda _: 0),
+            test_health_reports_a_dead_letter_once_it_is_old,
+            {"kind": "plain"},
+        ),
+    ],
+)
+def test_an_injected_bug_is_found(monkeypatch, bug, test, arguments):
+    monkeypatch.setattr(*bug)
+    with pytest.raises(AssertionError):
+        run_test(test, monkeypatch=monkeypatch, **arguments)
