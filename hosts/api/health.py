@@ -696,9 +696,7 @@ def _of_stalled_work(stalled: dict[str, Any]) -> Iterator[DetectedProblem]:
         examples = _examples(stalled["undo_examples"], count)
         yield DetectedProblem("undo_waits", [], what, remedy, examples)
     if count := stalled.get("undos_failed"):
-        what = (
-            f"{_count(count, 'run')} ended over {_span(OLD_S)} ago with steps left to undo"
-        )
+        what = f"{_count(count, 'run')} ended over {_span(OLD_S)} ago with steps left to undo"
         remedy = (
             "Fix the cause and retry the undo with `quorate run cancel ID`, or undo the steps by "
             "hand and discard the run with `quorate run delete ID`."

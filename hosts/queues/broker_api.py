@@ -1,7 +1,6 @@
 # pyright: reportPrivateUsage=false
 """What a broker's adapter needs beyond `Queue`, because its framework decides how a job ends."""
 
-from asyncio import get_running_loop
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
@@ -32,9 +31,3 @@ async def finish_taken(queue: Queue[Any], id_: str, token: int) -> None:
 def was_delivered_before(job: Job[Any]) -> bool:
     """Return whether an earlier worker failed or declined a job, or died while it had the job."""
     return bool(job.errors) or "deaths" in job._view
-
-
-def fresh_for_s(job: Job[Any]) -> float:
-    """Return how much longer a first delivery is surely held, or else 0. Call it on the loop."""
-    held_until = job._view.get("held_until", 0.0)
-    return 0.0 if was_delivered_before(job) else held_until - get_running_loop().time()

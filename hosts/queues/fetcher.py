@@ -242,7 +242,7 @@ class JobFetcher:
             self._confirming.cancel()
         self._confirming = self._loop.call_later(CONFIRM_S, self.post, report, reservation)
         self._idle_slots()
-        self._hand_out(jobs, reservation, self._loop.time() - self._terms.ttl_ms / 3000)
+        self._hand_out(jobs, reservation)
 
     def _renew_waiter(self) -> None:
         """Change the waiter's ID, so that a late request under the last one releases no offer."""
@@ -292,7 +292,6 @@ class JobFetcher:
         if (capacity := self._capacity) and count:
             capacity.requested += count
             capacity.blocked.pop(self.wake, None)
-        sent_at = self._loop.time()
         reports = [report for report, _ in sent]
         on_full = partial(self._report_singly, reports, set())
         try:
@@ -308,7 +307,7 @@ class JobFetcher:
                 capacity.requested -= count
                 capacity.wake_next()
         self._is_listed = len(jobs) < count
-        self._hand_out(jobs, reservation, sent_at)
+        self._hand_out(jobs, reservation)
 
     def _report_singly(self, refused: list[Report], started: set[str]) -> None:
         """Keep the jobs behind a refused request from expiring. Their later copies are ignored."""
@@ -322,17 +321,15 @@ class JobFetcher:
                 started.add(report[0])
                 self._workers.spawn(send(*report))
 
-    def _hand_out(self, jobs: list[View], reservation: Place | None, since: float) -> None:
+    def _hand_out(self, jobs: list[View], reservation: Place | None) -> None:
         """Hand out ordinary jobs first, so that a suspect sees them but not `reservation`."""
         pairs = list(
             zip((future for future in self._waiting if not future.done()), jobs, strict=False)
         )
         if self._capacity:  # a put offers jobs without knowing what other queues have delivered
             del pairs[self._capacity.free :]
-            for waiter, job in pairs:
+            for waiter, _ in pairs:
                 self._capacity.holders.add(self._waiting[waiter])
-                # The take began no earlier than `since`. The last third of its ttl is a margin.
-                job["held_until"] = since + self._terms.ttl_ms * 2 / 3000
         for waiter, job in pairs:
             del self._waiting[waiter]
             if not job.get("deaths"):

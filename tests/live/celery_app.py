@@ -102,6 +102,13 @@ def make_app(url: str, folder: Path) -> Celery:
     def early(name: str, dies: bool = False) -> None:
         (die if dies else note)(name)
 
+    @task(name="hold_early", acks_late=False, ignore_result=True, shared=False)
+    def hold_early(name: str, gate: str) -> None:
+        note(name)
+        until = time.monotonic() + 300
+        while not (folder / gate).exists() and time.monotonic() < until:
+            time.sleep(0.05)
+
     return app
 
 

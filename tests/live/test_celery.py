@@ -23,6 +23,7 @@ import kombu
 from celery import Celery, chain, chord, exceptions, group
 from celery.app.task import Context
 from celery.contrib.testing.worker import start_worker
+from celery.exceptions import WorkerLostError
 
 import quorate.sync
 from quorate.hosts.adapters.celery import client_connection
@@ -475,11 +476,36 @@ def test_an_early_task_does_not_start_after_its_job_is_lost(site: Site, pool: st
     assert (site.runs(name), lost.state) == (0, "PENDING")
 
 
-def test_an_early_task_is_acknowledged_before_it_starts(site: Site) -> None:
-    site.task("early", "early", True, queue="early").delay()
-    with site.worker("early", "solo", "--without-mingle") as worker:
-        assert worker.wait(WAIT_S) == -signal.SIGKILL
-    assert (site.runs("early"), site.figures("early")["depth"]) == (1, 0)
+@pytest.mark.heavy_if(lambda pool: pool == "prefork")
+@pytest.mark.parametrize("pool", ["solo", "prefork"])
+def test_an_early_task_whose_worker_dies_is_a_dead_letter(site: Site, pool: str) -> None:
+    name = f"early-{pool}"
+    jobs = site.cluster.queue(f"shop.{name}")
+    dying = site.task("early", name, True, queue=name).delay()
+    prefetched = site.task("early", f"{name}.next", queue=name).delay()
+    if pool == "solo":  # a prefork worker outlives its child
+        with site.worker(name, pool, "--without-mingle", url="ttl=3") as worker:
+            assert worker.wait(WAIT_S) == -signal.SIGKILL
+    with site.worker(name, pool, "--without-mingle"):
+        assert isinstance(dying.get(WAIT_S, propagate=False), WorkerLostError)
+        prefetched.get(WAIT_S)
+        until(lambda: sorted(job.status for job in jobs.list()) == ["done", "failed"])
+        until(lambda: not list(site.cluster.kv.namespace("shop").range(f"started/{jobs.name}*")))
+    assert (site.runs(name), site.runs(f"{name}.next")) == (1, 1)
+
+
+def test_a_warm_shutdown_leaves_no_dead_letter_of_an_early_task(site: Site) -> None:
+    for n in range(4):
+        site.task("hold_early", f"warm-{n}", "warm.end", queue="warm").delay()
+    with site.worker("warm", "threads", "--without-mingle") as worker:
+        until(lambda: sum(site.runs(f"warm-{n}") for n in range(4)) == 2)
+        worker.terminate()
+        (site.folder / "warm.end").touch()
+        assert worker.wait(WAIT_S) == 0
+    site.app.control.add_consumer("warm", destination=["threads@test"])
+    until(lambda: not site.figures("warm")["depth"])
+    assert [site.runs(f"warm-{n}") for n in range(4)] == [1] * 4
+    assert site.figures("warm")["failures_total"] == site.figures("warm")["failed"] == 0
 
 
 def test_each_task_runs_once_when_the_leader_is_killed(site: Site, three_hosts: ThreeHosts) -> None:

@@ -16,7 +16,7 @@ from kombu.common import Broadcast
 import quorate.celery
 import quorate.sync
 from quorate.core.machine.jobs import job_rows
-from quorate.hosts.adapters.celery.consumers import finish_early
+from quorate.hosts.adapters.celery.start_marks import mark_started
 from quorate.hosts.client.key_watch import KeyWatch
 from tests.certificates import dev_certificates
 from tests.hosts.client.cluster_support import TOKEN
@@ -162,29 +162,21 @@ def test_a_clean_close_leaves_no_mark_on_a_task(app, host, monkeypatch):
         assert (job.status, job.attempts, job.errors) == ("waiting", 0, [])
 
 
-@pytest.mark.parametrize("is_taken_again", [False, True])
-def test_an_expired_job_is_lost_only_to_another_worker(app, host, is_taken_again):
+@pytest.mark.parametrize("has_started", [False, True])
+def test_only_one_delivery_of_a_job_starts_its_task(app, host, has_started):
     queue = host.queue(app.main, retry=quorate.Retry(9, delay=0.01))
     queue.put(0)
-    job = next(iter(queue.take(ttl=0.5)))
-    while queue.get(job.id).status == "running":
-        time.sleep(0.05)
-    if is_taken_again:
-        next(iter(queue.take(ttl=WAIT_S))).done()
-    for _ in range(2):  # Celery's own acknowledgement can come first
-        with pytest.raises(quorate.JobLost) if is_taken_again else nullcontext():
-            finish_early(app.backend._address, queue.name, job.id, job.token, 0)
 
+    def start(job):
+        return mark_started(app.backend._address, queue.name, job.id, job.token)
 
-def test_a_burst_waits_only_for_its_first_job_and_for_stale_ones(app, host, monkeypatch):
-    monkeypatch.setattr("quorate.hosts.adapters.celery.consumers.BURST_S", WAIT_S)
-    monkeypatch.setattr("quorate.hosts.adapters.celery.consumers._burst", Mock(until=0))
-    queue = host.queue(app.main)
-    for fresh_s, status in ((WAIT_S, "done"), (WAIT_S, "running"), (0, "done")):
-        queue.put(0)
-        job, until = next(iter(queue.take(ttl=WAIT_S))), time.time() + fresh_s
-        finish_early(app.backend._address, queue.name, job.id, job.token, until)
-        assert queue.get(job.id).status == status
+    first = next(iter(queue.take(ttl=WAIT_S)))
+    assert not has_started or start(first)
+    first.release()
+    second = next(iter(queue.take(ttl=WAIT_S)))
+    with pytest.raises(quorate.JobLost):
+        start(first)
+    assert start(second) != has_started
 
 
 def test_one_task_renews_a_chord_and_no_key_outlasts_it(app, host, monkeypatch):

@@ -5,11 +5,8 @@ Invariant: a job is completed only by an acknowledgement or a final rejection. U
 """
 
 import asyncio
-import math
 import selectors
 import socket
-import threading
-import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -18,18 +15,17 @@ from functools import partial
 from typing import Any, Final, Literal, NamedTuple
 
 import quorate
-from quorate.hosts.adapters.celery.client_connection import Address, Link, insist, link_to, log
+from quorate.hosts.adapters.celery.client_connection import Link, log
+from quorate.hosts.adapters.celery.start_marks import dead_letter_started, finish_started
 from quorate.hosts.queues import broker_api  # tidy-ok: a broker needs more than Queue offers
 
 PREFETCH_JOBS_MAX: Final = 1024
 RESIZE_S: Final = 1.0
 """How long a new prefetch count must last. Celery raises it briefly for each task with an ETA."""
 REJECTED: Final = "the worker rejected the task, or lost the process that ran it"
-Verdict = Literal["finish", "fail", "release"]
-"""The report on a job. Only "fail" counts as an attempt, and marks the task as redelivered."""
-BURST_S: Final = 0.1
-"""How long after one wait for an early acknowledgement a thread starts tasks without another."""
-_burst: Final = threading.local()
+Verdict = Literal["finish", "fail", "release", "ended", "died"]
+"""The report on a job. "fail" counts as an attempt, and marks the task as redelivered. "ended" and
+"died" finish or dead-letter a job that has a start mark."""
 
 
 class Delivery(NamedTuple):
@@ -39,22 +35,7 @@ class Delivery(NamedTuple):
     job: quorate.Job[Any] | None = None
     verdict: asyncio.Future[Verdict] | None = None
     queue: str = ""
-    fresh_until: float = 0.0
-    """By the wall clock, which all processes share and which includes a suspend."""
     broadcast: Any = None
-
-
-def finish_early(address: Address, queue: str, id_: str, token: int, fresh_until: float) -> None:
-    """Finish a job before its task starts, from any process of its worker. Raises `JobLost`.
-
-    In a burst of short tasks, a fresh job is left to Celery's acknowledgement, which is batched.
-    """
-    if time.time() < min(fresh_until, getattr(_burst, "until", 0.0)):
-        return
-    link = insist(partial(link_to, address), math.inf)
-    finish = partial(broker_api.finish_taken, link.client.queue(queue), id_, token)
-    insist(partial(link.call, finish), math.inf)
-    _burst.until = time.time() + BURST_S
 
 
 def decide(verdict: asyncio.Future[Verdict], how: Verdict) -> None:
@@ -158,14 +139,20 @@ class JobConsumer:
             return "release", None
         verdict: asyncio.Future[Verdict] = asyncio.get_running_loop().create_future()
         self._held.add(verdict)
-        fresh_until = time.time() + broker_api.fresh_for_s(job)
-        self._inbox.put(Delivery(self._tag, job, verdict, self._queue.name, fresh_until))
+        self._inbox.put(Delivery(self._tag, job, verdict, self._queue.name))
         if not self._capacity.free:  # finished tasks must not keep new ones out
             self._link.flush_later()
         try:
-            return await verdict, REJECTED if verdict.result() == "fail" else None
+            how = await verdict
         finally:
             self._held.discard(verdict)
+        if how == "ended":
+            await finish_started(self._link, self._queue, job)
+            return "finish", None
+        if how == "died":
+            await dead_letter_started(self._link, self._queue, job)
+            return "release", None
+        return how, REJECTED if how == "fail" else None
 
     def cancel(self) -> None:
         """Take no more jobs. Those that were delivered can still be acknowledged."""

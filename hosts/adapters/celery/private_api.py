@@ -3,11 +3,10 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
-from billiard.einfo import ExceptionInfo
+from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
 from celery.backends.base import KeyValueStoreBackend
-from celery.exceptions import Ignore
 from celery.utils import functional
 
 from quorate.hosts.adapters.versions import check_framework
@@ -25,22 +24,68 @@ LazyList = functional._regen
 """The tasks or results of a generator. Iterating over them runs the generator."""
 
 
-def guard_pool(pool: Any, guard: Callable[[dict[str, Any]], None]) -> None:
-    """Call `guard` with each task's request, just before the task starts and where it will run.
+class PoolCall(NamedTuple):
+    """A task on its way to a worker's pool."""
 
-    If it raises `Ignore`, the task leaves no state and sends no signal. No public hook can do that.
-    """
+    apply: Callable[..., Any]
+    trace: Callable[..., Any]
+    args: tuple[Any, ...]
+    options: dict[str, Any]
+
+    @property
+    def request(self) -> Any:
+        return self.options["accept_callback"].__self__
+
+    def submit(
+        self,
+        guard: Callable[..., Any] | None = None,
+        on_ended: Callable[[BaseException | None], None] | None = None,
+    ) -> Any:
+        """Hand the task to the pool.
+
+        Args:
+            guard: Runs in the pool instead of Celery's tracer, with the tracer and its arguments.
+            on_ended: Gets the task's error or None, after Celery has handled it.
+        """
+        options = dict(self.options)
+        if on_ended is not None:
+            for name in ("callback", "error_callback", "timeout_callback"):
+                options[name] = partial(_then, options[name], on_ended)
+        return self.apply(
+            partial(guard, self.trace) if guard else self.trace, *self.args, **options
+        )
+
+    def drop(self) -> None:
+        """Make the worker forget the task."""
+        from celery.worker.state import task_ready  # only workers need this module
+
+        task_ready(self.request)
+
+
+def _then(callback: Callable[..., Any], on_ended: Callable[..., None], *args: Any, **named: Any):
+    outcome = args[0] if args else named.get("soft")
+    try:
+        return callback(*args, **named)
+    finally:
+        if outcome is not True:  # a task goes on after its soft time limit
+            info: Any = outcome[1] if isinstance(outcome, tuple) else outcome
+            error = info.exception if isinstance(info, ExceptionInfo) else None
+            on_ended(error.exc if isinstance(error, ExceptionWithTraceback) else error)
+
+
+def guard_pool(pool: Any, make_submit: Callable[[], Callable[[PoolCall], Any]]) -> None:
+    """Let a function decide how each task enters a pool. No public hook can do that."""
     if not hasattr(pool, "unguarded_apply"):
         apply = pool.unguarded_apply = pool.on_apply
-        pool.on_apply = lambda trace, *a, **k: apply(partial(_run_guarded, guard, trace), *a, **k)
+        submit = make_submit()
+        pool.on_apply = lambda trace, *args, **options: submit(
+            PoolCall(apply, trace, args, options)
+        )
 
 
-def _run_guarded(guard: Callable[..., None], trace: Callable[..., Any], *args: Any) -> Any:
-    try:
-        guard(args[2])  # the arguments and the result are those of `celery.app.trace_task_ret`
-    except Ignore:
-        return 1, ExceptionInfo(internal=True), 0.0
-    return trace(*args)
+def was_cancelled(request: Any) -> bool:
+    """Return whether a cold shutdown has interrupted a task."""
+    return request._already_cancelled
 
 
 class BackendBase(KeyValueStoreBackend):

@@ -4,17 +4,17 @@
 from functools import partial
 from typing import Any
 
-from celery import Task, exceptions, signals
+from celery import Task, signals
 from celery.app.backends import BACKEND_ALIASES
 from kombu.transport import TRANSPORT_ALIASES
 
-from quorate import ConfigError, JobLost
+from quorate import ConfigError
 from quorate.hosts.adapters.celery.backend import Backend
-from quorate.hosts.adapters.celery.client_connection import SCHEME, Address, log
-from quorate.hosts.adapters.celery.consumers import finish_early
+from quorate.hosts.adapters.celery.client_connection import SCHEME
+from quorate.hosts.adapters.celery.early_tasks import EarlyTasks
 from quorate.hosts.adapters.celery.options import check
 from quorate.hosts.adapters.celery.private_api import guard_pool
-from quorate.hosts.adapters.celery.transport import EARLY_PROPERTY, Channel
+from quorate.hosts.adapters.celery.transport import Channel
 
 
 def register() -> None:
@@ -49,20 +49,9 @@ def _on_task_received(sender: Any, request: Any, **_: Any) -> None:
     has_handlers = (kind.on_success, kind.after_return) != (Task.on_success, Task.after_return)
     ends_with_result = not (request.ignore_result or request.chord or has_handlers)
     if not task.acks_late:
-        guard_pool(sender.pool, partial(_acknowledge_early, channel.connection.address))
-        request.message.properties[EARLY_PROPERTY] = request.message.job
+        guard_pool(sender.pool, lambda: EarlyTasks().submit)
     elif ends_with_result and isinstance(task.backend, Backend):
         from celery.worker.state import successful_requests  # only workers need this module
 
         has_succeeded = partial(successful_requests.__contains__, request.id)
         channel.finish_with_result(request.message, task.backend._address, has_succeeded)
-
-
-def _acknowledge_early(address: Address, request: dict[str, Any]) -> None:
-    """Skip a task whose job is lost. Celery does not wait for its own acknowledgement."""
-    try:
-        if job := request["properties"].get(EARLY_PROPERTY):
-            finish_early(address, *job)
-    except JobLost as error:
-        log.warning("task %s does not start here: %s", request["id"], error)
-        raise exceptions.Ignore from error

@@ -56,8 +56,6 @@ DELAY_MAX_S: Final = 365 * 86400.0
 ID_PROPERTY: Final = "quorate_id"
 JOB_PROPERTY: Final = "quorate_job"
 """The queue and ID of the job that a task's result finishes. Only the receiving worker sets it."""
-EARLY_PROPERTY: Final = "quorate_early_job"
-"""Likewise, the arguments of `finish_early` for a task without `acks_late`."""
 job_ids: Final[ContextVar[Iterator[str] | None]] = ContextVar("quorate_job_ids", default=None)
 """If set, the IDs of the next tasks. Publishing them again under the same IDs adds no job."""
 _delivery_tags: Final = itertools.count(1)
@@ -113,6 +111,10 @@ class Channel(virtual.Channel):
         """By tag, for tasks whose result also finishes their job: whether they have succeeded."""
         self._declared: dict[str, tuple[bool, bool]] = {}
         """For each queue, whether it ends with its consumer, and whether it is durable."""
+
+    @property
+    def address(self) -> Address:
+        return self._address
 
     @property
     def _link(self) -> Link:
@@ -337,17 +339,16 @@ class Channel(virtual.Channel):
             raw = json.loads(envelope) | {"body": body}
             raw["properties"]["delivery_tag"] = tag
             raw["properties"].pop(JOB_PROPERTY, None)
-            raw["properties"].pop(EARLY_PROPERTY, None)
             if job and broker_api.was_delivered_before(job):
                 raw["properties"]["delivery_info"]["redelivered"] = True
             message: Any = self.Message(raw, channel=self)
-            message.job = job and (delivery.queue, job.id, job.token, delivery.fresh_until)
+            message.job = job and (delivery.queue, job.id, job.token)
         except (TypeError, ValueError, KeyError, quorate.QuorateError) as error:
             log.warning("a job is not a kombu message: %r", error)
-            self._decide(tag, "fail")
+            self.decide(tag, "fail")
             return None
         if no_ack:
-            self._decide(tag, "finish")
+            self.decide(tag, "finish")
         return message
 
     def finish_with_result(
@@ -399,7 +400,8 @@ class Channel(virtual.Channel):
         delivery = link.call(take)
         return delivery and self._message(delivery, no_ack)
 
-    def _decide(self, delivery_tag: str, how: Verdict) -> None:
+    def decide(self, delivery_tag: str, how: Verdict) -> None:
+        """Report on a delivery, unless that was done before. Any thread may call it."""
         has_succeeded = self._finishing.pop(delivery_tag, None)
         can_wait = bool(has_succeeded and how == "finish" and self._has_room() and has_succeeded())
         if (verdict := self._unacknowledged.pop(delivery_tag, None)) is not None:
@@ -409,15 +411,15 @@ class Channel(virtual.Channel):
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
         if multiple and delivery_tag in (tags := list(self._unacknowledged)):
             for earlier in tags[: tags.index(delivery_tag)]:
-                self._decide(earlier, "finish")
-        self._decide(delivery_tag, "finish")
+                self.decide(earlier, "finish")
+        self.decide(delivery_tag, "finish")
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
-        self._decide(delivery_tag, "fail" if requeue else "finish")
+        self.decide(delivery_tag, "fail" if requeue else "finish")
 
     def basic_recover(self, requeue: bool = False) -> None:
         for tag in list(self._unacknowledged):
-            self._decide(tag, "release")
+            self.decide(tag, "release")
 
     def basic_cancel(self, consumer_tag: str) -> None:
         if consumer := self._subscribed.pop(consumer_tag, None) or self._jobs.get(consumer_tag):

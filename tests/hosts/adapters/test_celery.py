@@ -10,7 +10,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.adapters.celery.client_connection import parse
 from quorate.hosts.adapters.celery.consumers import JobConsumer, decide
-from quorate.hosts.queues.broker_api import fresh_for_s, was_delivered_before
+from quorate.hosts.queues.broker_api import was_delivered_before
 from quorate.hosts.queues.capacity import Capacity
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
@@ -146,7 +146,6 @@ async def test_a_job_that_a_worker_may_have_started_is_marked(end):
         await cluster.hosts["b"].queue("q").put(0)
         while not held:
             await pause(0.001)
-        assert 0 < fresh_for_s(held[0].job) < TTL_S
         if end == "death":  # before the worker has confirmed the offer
             await cluster.hosts["a"].kill()
         else:
@@ -155,5 +154,4 @@ async def test_a_job_that_a_worker_may_have_started_is_marked(end):
         second, got = consume(cluster.hosts["b"], 1)
         await pause(10 * TTL_S)
         await asyncio.wait(second.close())
-        assert bool(fresh_for_s(got[0].job)) == (end == "release")
         assert [was_delivered_before(job.job) for job in held + got] == [False, end != "release"]

@@ -1,0 +1,56 @@
+"""Marks the job of a task without `acks_late` as started, so that the task never runs twice.
+
+Invariants: only the holder of a job marks it, before the task starts. A mark is deleted only once
+its job is done or dead-lettered. A job that is delivered with a mark has lost its worker.
+"""
+
+import math
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+import quorate
+from quorate import Else, If, Then, delete, finish_job, put
+from quorate.hosts.adapters.celery.client_connection import Address, Link, insist, link_to
+from quorate.hosts.queues import broker_api  # tidy-ok: a broker needs more than Queue offers
+
+DIED = "its worker died or was cut off after the task had started, so it was not run again"
+
+
+def _key(queue: str, id_: str) -> str:
+    return f"started/{queue}*{id_}"
+
+
+def mark_started(address: Address, queue: str, id_: str, token: int) -> bool:
+    """Mark a job, from any process of its worker. Return False if an earlier delivery has.
+
+    Raises `JobLost` if the worker no longer holds the job.
+    """
+    link = insist(partial(link_to, address), math.inf)
+    key = _key(queue, id_)
+    if insist(partial(link.call, lambda: link.kv.get(key)), math.inf) not in (None, token):
+        return False
+    # The branch that does not run makes the transaction depend on the token.
+    parts = If(), Then(put(key, token)), Else(finish_job(queue, id_, token=token))
+    insist(partial(link.call, lambda: link.kv.txn(*parts)), math.inf)
+    return True
+
+
+async def finish_started(link: Link, queue: quorate.Queue[Any], job: quorate.Job[Any]) -> None:
+    """Finish a job whose task has ended, and delete its mark."""
+    key = _key(queue.name, job.id)
+    writes = Then(delete(key), finish_job(queue.name, job.id, token=job.token))
+    with suppress(quorate.JobLost, quorate.Unavailable):  # the job's next holder finds the mark
+        try:
+            await link.persist(lambda: link.kv.txn(If(), writes))
+        except quorate.JobLost:  # it has expired, but may not have been taken again
+            await link.persist(partial(broker_api.finish_taken, queue, job.id, job.token))
+            await link.persist(partial(link.kv.delete, key))
+
+
+async def dead_letter_started(link: Link, queue: quorate.Queue[Any], job: quorate.Job[Any]) -> None:
+    """Dead-letter a job whose task was cut short, and delete its mark so that a retry runs it."""
+    with suppress(quorate.NotFound, quorate.Unavailable):
+        await link.persist(partial(job.taken_with(job.token).fail, DIED, again=False))
+        if (await link.persist(partial(queue.get, job.id))).status == "failed":
+            await link.persist(partial(link.kv.delete, _key(queue.name, job.id)))
