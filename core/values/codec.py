@@ -26,6 +26,7 @@ from quorate.core.errors import Unreadable, UsageError
 from quorate.core.system.clock import fresh_random
 from quorate.core.values import marks
 from quorate.core.values.conversion import Conversion, differs_from_value, kinds_outside_objects
+from quorate.core.values.item_counts import ITEMS_MAX, count_items
 from quorate.core.values.typed.details import (
     DecodedValue,
     EncodedValue,
@@ -280,6 +281,8 @@ def decode_value(data: bytes | bytearray | memoryview) -> Any:
             return _cbor_loads(data)
         except cbor2.CBORError, ValueError:
             pass  # `loads` reports the error below
+    elif len(data) > ITEMS_MAX and count_items(data, "cbor", ITEMS_MAX) > ITEMS_MAX:
+        raise Malformed(f"the value has more than {VALUE_ITEMS_MAX} items")
     elif 0x9B in data and marks.TUPLE in bytes(data):  # the first test is much faster
         return _load_marked(bytes(data), marks.TUPLES)
     try:

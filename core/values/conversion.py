@@ -3,16 +3,36 @@
 from enum import Enum
 from functools import lru_cache
 from itertools import chain
-from typing import Any
+from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.values.typed import as_plain
 from quorate.core.values.typed.exact_types import VISITS_MAX, class_check, to_sorted
-from quorate.core.values.value_checks import SizeBudget, check_size, check_value, fits
+from quorate.core.values.value_checks import (
+    VALUE_DEPTH_MAX,
+    SizeBudget,
+    check_size,
+    check_value,
+    fits,
+)
 
 _CONTAINER = object()
 _INEXACT = object()
 _CONTAINERS: Any = (list, tuple, set, frozenset, dict, frozendict)
+
+
+UNCHECKED_ITEMS_MAX: Final = 10_000
+
+
+def _check_plain_items(value: object) -> None:
+    """Raise `LimitExceeded` if the lists and dicts of a value alone have too many items."""
+    budget = SizeBudget()
+    level: list[Any] = [value]
+    for _ in range(VALUE_DEPTH_MAX):
+        level = [part for part in level if type(part) in (list, tuple, dict) and part]
+        budget.spend(sum(map(len, level)))
+        parts: list[Any] = [part.values() if part.__class__ is dict else part for part in level]
+        level = [*chain.from_iterable(parts)]
 
 
 class Conversion:
@@ -26,6 +46,7 @@ class Conversion:
         self._value = value
         self._depth_max = depth_max
         self._budget = SizeBudget(VISITS_MAX)
+        self._walked_items = 0
         self.is_plain: bool | None = None
         """Whether the value is valid and needs no conversion, once all of it has been checked."""
         self.may_have_details = False
@@ -49,6 +70,9 @@ class Conversion:
             return self.convert_inexact(part)
         if plain is not _CONTAINER:
             return plain
+        self._walked_items += len(part)
+        if self._walked_items - len(part) <= UNCHECKED_ITEMS_MAX < self._walked_items:
+            _check_plain_items(self._value)  # the walk needs seconds to reach the limit
         if part.__class__ is dict:
             return dict(zip(part, self.convert(list(part.values()), levels_left), strict=True))
         return part.__class__(self.convert(item, levels_left - 1) for item in part)

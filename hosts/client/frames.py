@@ -35,6 +35,7 @@ WINDOW_BYTES: Final = 256 << 10
 PIECE_BYTES: Final = 4096
 """The fixed cost of an item in the window, so that 64 small items fill it."""
 CARRIED_BYTES_MAX: Final = 16 << 10
+FENCE_BYTES_MAX: Final = 1 << 20
 NAME_CHARS_MAX: Final = 64
 
 CALL, CANCEL, READ = 1, 2, 3
@@ -75,7 +76,7 @@ class Request(Struct, array_like=True, gc=False):
     body: bytes = b""
     carried: Annotated[bytes, Meta(max_length=CARRIED_BYTES_MAX)] = b""
     """For CALL, the trace context (see `core/telemetry/tracing.py`)."""
-    fence: bytes = b""
+    fence: Annotated[bytes, Meta(max_length=FENCE_BYTES_MAX)] = b""
     """For CALL, the claims on which its writes depend (see `core/system/fence.py`)."""
 
 
@@ -103,8 +104,17 @@ def _reader[F: (Request, Reply)](kind: type[F]) -> Callable[[Any], list[F]]:
     return read
 
 
-read_requests: Final = _reader(Request)
+_read_requests: Final = _reader(Request)
 read_replies: Final = _reader(Reply)
+
+
+def read_requests(data: Any) -> list[Request]:
+    """Decode a client's message. Raises `Malformed`."""
+    batch = _read_requests(data)
+    # Each body has its own limit on items, so many large ones would stall the host together.
+    if len(data) > BATCH_BYTES and sum(len(frame.body) for frame in batch[:-1]) > BATCH_BYTES:
+        raise Malformed(f"a message has a further frame after {BATCH_BYTES} bytes")
+    return batch
 
 
 def write(batch: Sequence[Request] | Sequence[Reply]) -> bytes:

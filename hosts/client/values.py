@@ -26,6 +26,7 @@ from quorate.core.errors import (
 from quorate.core.machine.records import KvRecord
 from quorate.core.structures.tuples import maker
 from quorate.core.values import codec
+from quorate.core.values.item_counts import ITEMS_MAX, ItemBudget
 from quorate.core.values.typed.details import DecodedValue, EncodedValue
 from quorate.hosts.agents.model.durable import TakenBack
 from quorate.hosts.agents.model.envelope import error_of, error_parts
@@ -160,13 +161,20 @@ def _packed_error(error: QuorateError, depth: int) -> list[Any]:
 
 
 def unpack(body: bytes, call: str = "", *, is_reply: bool = False) -> Any:
-    """Decode a body that `pack` encoded, of the call with this name. Raises `Malformed`."""
+    """Decode a body that `pack` encoded, of the call with this name.
+
+    Raises `Malformed`, also for a request with too many items, before it builds them.
+    """
     try:
+        budget = None
+        if len(body) > ITEMS_MAX and call and not is_reply:
+            budget = ItemBudget()
+            budget.spend(body, "msgpack" if body.startswith((_UNTAGGED, _COMPACT)) else "cbor")
         if body.startswith(_UNTAGGED):
             return _decode(body)[0]
         packed = _decode(body)[0] if body.startswith(_COMPACT) else codec.loads(body)
         has_values = call == (STORE_READ if is_reply else STORE_CHANGE)
-        return _unpacked(packed, 0, call if has_values else "")
+        return _unpacked(packed, 0, call if has_values else "", budget)
     except (
         *(TypeError, ValueError, LookupError, AttributeError),
         *(RecursionError, msgspec.DecodeError),
@@ -174,7 +182,7 @@ def unpack(body: bytes, call: str = "", *, is_reply: bool = False) -> Any:
         raise codec.Malformed(f"the body of a frame cannot be read: {error!s:.200}") from error
 
 
-def _unpacked(packed: Any, depth: int, call: str = "") -> Any:
+def _unpacked(packed: Any, depth: int, call: str, budget: ItemBudget | None) -> Any:
     if type(packed) in _SCALARS:
         return packed
     if type(packed) is not list or depth > READ_DEPTH_MAX:
@@ -186,18 +194,22 @@ def _unpacked(packed: Any, depth: int, call: str = "") -> Any:
         may_stay_encoded = call and depth <= ENCODED_DEPTH_MAX
         if may_stay_encoded and parts[1:] == [ENCODED] and type(parts[0]) is bytes:
             return EncodedValue(parts[0])
+        if budget:
+            budget.spend(parts[0], "cbor")
         keeps_bytes = parts[1:] or call == STORE_READ
         return (codec.decode_with_bytes if keeps_bytes else codec.decode_value)(parts[0])
     if kind == "KvRecords":
+        if budget:
+            budget.spend(parts[0], "msgpack")
         return _decode_kv_records(parts[0])
     if kind == "error":
         error = error_of(parts[0])
         for name in parts[1].keys() & DETAILS:
-            setattr(error, name, _unpacked(parts[1][name], depth + 1))
+            setattr(error, name, _unpacked(parts[1][name], depth + 1, "", budget))
         return Unsupported(str(error)) if UNSUPPORTED in parts[1] else error
     for at, part in enumerate(parts):
         if type(part) not in _SCALARS:
-            parts[at] = _unpacked(part, depth + 1, call)
+            parts[at] = _unpacked(part, depth + 1, call, budget)
     if kind == "TakenBack":
         return TakenBack(*parts)
     return parts if kind == "list" else tuple(parts) if kind == "tuple" else _record(kind)(*parts)

@@ -3,9 +3,10 @@
 import operator
 from typing import Annotated, Any, Final, Literal
 
-from msgspec import UNSET, Struct, UnsetType, convert, field
+from msgspec import UNSET, Meta, Struct, UnsetType, convert, field
 
 from quorate.core.errors import UsageError
+from quorate.core.machine.limits import TXN_OPS_MAX
 from quorate.hosts.operations.call import Call
 from quorate.hosts.operations.fencing import FENCE_ARGUMENTS, Fenced, fence_of
 from quorate.hosts.operations.fields import LeaseId, Positive, Seconds, Value, plain
@@ -37,10 +38,14 @@ class TxnStep(Struct, forbid_unknown_fields=True):
     limit: Positive | UnsetType = UNSET
 
 
+LIMITED = Meta(extra_json_schema={"maxItems": TXN_OPS_MAX})
+Steps = Annotated[list[TxnStep], LIMITED]
+
+
 class Transaction(Fenced):
-    if_: Annotated[list[Comparison], "The comparisons"] = field(name="if", default=[])
-    then: Annotated[list[TxnStep], "The steps to run if all comparisons hold"] = field(default=[])
-    else_: Annotated[list[TxnStep], "The steps to run otherwise"] = field(name="else", default=[])
+    if_: Annotated[list[Comparison], LIMITED, "The comparisons"] = field(name="if", default=[])
+    then: Annotated[Steps, "The steps to run if all comparisons hold"] = field(default=[])
+    else_: Annotated[Steps, "The steps to run otherwise"] = field(name="else", default=[])
 
 
 class TxnStepResult(Struct):

@@ -111,6 +111,9 @@ def _from_query(http: Request, field: Field) -> Any:
 async def _from_body(http: Request, fields: dict[str, Field]) -> dict[str, Any]:
     """Return the fields of the body's JSON object, by attribute name."""
     text = await parsing.body(http)
+    if len(text) > parsing.SMALL_BODY_BYTES:
+        limits = {name: schema_of(field.type).get("maxItems") for name, field in fields.items()}
+        parsing.check_lengths(text, {name: most for name, most in limits.items() if most})
     parsed: Any = parse(text) if text else {}
     if not isinstance(parsed, dict):
         raise UsageError(f"the body must be a JSON object with {', '.join(fields)}")

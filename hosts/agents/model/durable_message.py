@@ -24,7 +24,7 @@ DEAD: Final = "quorate.dead"
 """The namespace that lists dead letters by time and message key. A value is the agent's class, or
 empty if the agent did not exist or an earlier release wrote the row."""
 DEAD_BYTES_MAX: Final = 64 << 20
-"""The limit for the dead letters of one agent class or one consumer group."""
+"""The dead letters of one agent class or one consumer group at which new work is refused."""
 DEAD_OVERHEAD_BYTES: Final = 512
 """What each dead letter counts in addition to its contents."""
 RETRY: Final = Retry(8, delay=0.5, delay_max=60)
