@@ -20,7 +20,8 @@ from quorate.consistency.events.reader import (
 )
 from quorate.consistency.events.snapshot_policy import FoldFunction, Target
 from quorate.consistency.events.strong import StrongStrand
-from quorate.consistency.guarantees.levels import PlainLevel, ReadLevel, default_level
+from quorate.consistency.guarantees import levels
+from quorate.consistency.guarantees.levels import PlainLevel, ReadLevel
 from quorate.consistency.guarantees.session import check_session
 from quorate.core.calls.acting_instance import refuse_if_replaced
 from quorate.core.calls.caller import (
@@ -150,6 +151,7 @@ class EventLog:
         parts: LogParts | None = None,
         consistency: str | None,
         snapshot_every: int = SNAPSHOT_EVERY_EVENTS,
+        weak_option: str = "",
     ) -> None:
         if snapshot_every < 1:
             raise UsageError(f"snapshot_every must be at least 1, not {snapshot_every!r}")
@@ -157,6 +159,8 @@ class EventLog:
         self._storage = port
         self._level = "eventual" if consistency == "crdt" else consistency
         """None if neither the log nor its store names a level."""
+        self._weak_option = weak_option
+        """An option of the store that only weak writes have."""
         self._parts = parts = parts or LogParts(port, name)
         self._keys = parts.keys
         self._strong = parts.strong
@@ -228,7 +232,10 @@ class EventLog:
             if event_id is None and request_id is not None:
                 self._refuse_reuse(request_id, event, receipt)
             return receipt
-        level = consistency or self._level or default_level(options)
+        if not (level := consistency or self._level):
+            option = self._weak_option or levels.weak_option(options)
+            levels.refuse_weak_option(option, f"log {self.name!r}")
+            level = "strong"
         if level not in ("strong", "session", "eventual"):
             raise UsageError(f"consistency is strong, session or eventual, not {level!r}")
         made = Event(

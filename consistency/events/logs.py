@@ -29,6 +29,7 @@ class Logs:
         *,
         consistency: str | None,
         snapshot_every: int = SNAPSHOT_EVERY_EVENTS,
+        weak_option: str = "",
     ) -> EventLog:
         """Open a log. `storage` is the store with the caller's defaults. Raises `UsageError`."""
         parts = self._used.get(check_log_name(name))
@@ -38,5 +39,10 @@ class Logs:
         self._kept.move_to_end(name)
         drop_oldest(self._kept, LOGS_KEPT)
         return EventLog(
-            storage, name, parts=parts, consistency=consistency, snapshot_every=snapshot_every
+            storage,
+            name,
+            parts=parts,
+            consistency=consistency,
+            snapshot_every=snapshot_every,
+            weak_option=weak_option,
         )

@@ -43,17 +43,27 @@ ADVICE: Final = (
 )
 
 
-def default_level(options: Mapping[str, Any]) -> PlainLevel:
-    """Return the level of a handle or a call that names none.
+def weak_option(options: Mapping[str, Any]) -> str:
+    """Return one of `options` that only weak writes have, as it is written, or ""."""
+    for name in ("replicas", "wait_for"):
+        if (value := options.get(name)) is not None:
+            return f"{name}={value!r:.60}"
+    if options.get("durable") is False:
+        return "durable=False"
+    if options.get("merge") is not None:
+        return "merge="
+    resolver = options.get("resolver")
+    return f"resolver={resolver!r}" if resolver in ("siblings", "merge") else ""
 
-    It is strong, unless one of `options` exists only for weak writes.
-    """
-    is_weak = options and (
-        any(options.get(name) is not None for name in ("replicas", "wait_for", "merge"))
-        or options.get("durable") is False
-        or options.get("resolver") in ("siblings", "merge")
-    )
-    return "eventual" if is_weak else "strong"
+
+def refuse_weak_option(option: str, what: str) -> None:
+    """Raise `UsageError` for the `weak_option`, if any, of a plain write that names no level."""
+    if option:
+        raise UsageError(
+            f"{what}: {option} applies only to weak writes, which can lose updates, and no level "
+            "is named. Remove the option to write to the disks of a majority, or name "
+            'consistency="eventual" or "session"'
+        )
 
 
 def add_advice(error: Exception) -> None:

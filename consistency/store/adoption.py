@@ -114,7 +114,7 @@ async def _ask_owner(
 async def wait_for_owners(
     plane: StoreContext, until: float, what: str, hosts: Iterable[str]
 ) -> None:
-    """Pause a strong call that cannot see the weak writes of `hosts`, before it asks them again.
+    """Pause a call that cannot see the weak writes of `hosts`, before it asks them again.
 
     Raises:
         StaleReplica: The deadline has passed.

@@ -1,4 +1,4 @@
-"""Lists the keys of a store, from both planes and from all reachable hosts.
+"""Lists the keys of a store, from both planes and from an owner of every key.
 
 A page shows the strong records of one revision. Weak writes during the listing may be missing.
 """
@@ -31,9 +31,19 @@ class Listing:
         self._forward = forward
 
     async def keys(
-        self, prefix: str, after: str, limit: int, until: float, *, is_strong: bool
+        self,
+        prefix: str,
+        after: str,
+        limit: int,
+        until: float,
+        *,
+        is_strong: bool,
+        is_degraded: bool = False,
     ) -> list[str]:
-        """See `Store.keys`. `limit` may be `ALL_ROWS`. Raises `UsageError` or `Unavailable`."""
+        """See `Store.keys`. `limit` may be `ALL_ROWS`. Raises `UsageError` or `Unavailable`.
+
+        `is_degraded` marks the listing of a strong store that does without a majority.
+        """
         if limit != ALL_ROWS:
             check_limit(limit, KEYS_LIMIT_MAX_KEYS)
         if is_strong:
@@ -43,19 +53,21 @@ class Listing:
         found: list[str] = []
         start: str | None = after
         while start is not None and len(found) < limit:
-            page, start = await self._page(prefix, start, limit, until, is_strong=is_strong)
+            page, start = await self._page(prefix, start, limit, until, is_strong, is_degraded)
             found += page
         return found[:limit]
 
     async def _page(
-        self, prefix: str, after: str, limit: int, until: float, *, is_strong: bool
+        self, prefix: str, after: str, limit: int, until: float, is_strong: bool, is_degraded: bool
     ) -> tuple[list[str], str | None]:
         """Merge one page of every host that is needed. Returns the keys and where to continue."""
         core = self._core
         plane = core.plane
         await self.ready(prefix)
-        is_alone = core.whole or (is_strong and not plane.has_weak_writes(core.name))
-        pages = [] if is_alone else await self._of_peers(prefix, after, limit, until, is_strong)
+        is_alone = core.whole or (
+            (is_strong or is_degraded) and not plane.has_weak_writes(core.name)
+        )
+        pages = [] if is_alone else await self._of_peers(prefix, after, limit, until)
         if is_strong:  # after the peers, so that none has listed a newer strong record
             await plane.group.read_point("linearizable", plane.left(until))
         mine = self.here(prefix, after, limit)
@@ -77,10 +89,8 @@ class Listing:
                 found.append(key)
         return found, last
 
-    async def _of_peers(
-        self, prefix: str, after: str, limit: int, until: float, is_strong: bool
-    ) -> list[list[str]]:
-        """Return the first keys of each reachable peer. A strong listing needs every key's."""
+    async def _of_peers(self, prefix: str, after: str, limit: int, until: float) -> list[list[str]]:
+        """Return the first keys of each reachable peer, once every key has an owner among them."""
         core = self._core
         plane = core.plane
 
@@ -99,8 +109,7 @@ class Listing:
         while True:
             pages = dict(await plane.gather(map(ask, plane.nearest(plane.replica.others()))))
             silent = [peer for peer in plane.replica.others() if peer not in pages]
-            lacks_keys = plane.lacks_keys()
-            if not (is_strong or lacks_keys) or len(silent) + lacks_keys < core.definition.replicas:
+            if len(silent) + plane.lacks_keys() < core.definition.replicas:
                 return list(pages.values())
             never_answered -= pages.keys()
             await wait_for_owners(plane, until, f"{core.called}s", sorted(never_answered) or silent)

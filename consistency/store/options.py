@@ -28,8 +28,9 @@ class UpdateOptions(TypedDict, total=False):
     """
 
     consistency: UpdateLevel | None
-    """`strong`, `session`, `eventual` or, for CRDTs, `crdt`. Defaults to the store's level. If the
-    store names none, `wait_for`, `replicas` and `durable=False` make the update eventual.
+    """`strong`, `session`, `eventual` or, for CRDTs, `crdt`. Defaults to the store's level. With
+    `wait_for`, `replicas` or `durable=False`, the store or the call must name a weak level, except
+    for CRDTs.
     """
     timeout: float | None
     """Seconds to wait. Defaults to the host's `timeout_s`."""
@@ -85,10 +86,13 @@ class Defaults(NamedTuple):
     siblings_max: int = SIBLINGS_MAX
     is_implicit: bool = False
     """Whether the store is strong only because no level was named."""
+    weak_option: str = ""
+    """An option of such a store that only weak writes have."""
 
-    def level_for(self, options: Mapping[str, Any]) -> UpdateLevel:
-        """Return the store's level for a call with these options."""
-        return levels.default_level(options) if self.is_implicit else self.consistency
+    def check_level_named(self, options: Mapping[str, Any], what: str) -> None:
+        """Raise `UsageError` if a plain write has an option of weak writes, but names no level."""
+        if self.is_implicit and not options.get("consistency"):
+            levels.refuse_weak_option(self.weak_option or levels.weak_option(options), what)
 
 
 def check_names(options: Mapping[str, Any], known: tuple[str, ...], what: str) -> None:
@@ -105,7 +109,7 @@ def wanted(
 
     Raises `UsageError`, or `NotCommitted` if the key has fewer owners than `wait_for`.
     """
-    if QUICK_NAMES.issuperset(options) and defaults.durable:
+    if QUICK_NAMES.issuperset(options) and defaults.durable and not defaults.weak_option:
         given: Any = options.get("session")
         own = _default_level(defaults.consistency, given, crdt)
         if (crdt or own != "crdt") and (given is None or type(given) is Session):
@@ -114,7 +118,9 @@ def wanted(
     what = core.what(key)  # formatting is slow, so the fast path above avoids it
     check_names(options, UPDATE_NAMES, what)
     session = check_session(options.get("session"), what)
-    level = options.get("consistency") or _default_level(defaults.level_for(options), session, crdt)
+    if not crdt:
+        defaults.check_level_named(options, what)
+    level = options.get("consistency") or _default_level(defaults.consistency, session, crdt)
     level = levels.check_update_level(level, crdt=crdt, what=what)
     wait_for = levels.check_count("wait_for", options.get("wait_for", 1), WAIT_FOR_HOSTS_MAX, what)
     if (replicas := options.get("replicas")) is not None:

@@ -181,7 +181,9 @@ class Store[V = Any](PublicApi, TypedKeys):
             if level != "strong":
                 if started := self._direct.put(key, data, level, timeout):
                     return await started
-            elif proposed := (direct := self._direct).put_strongly(key, data, timeout):
+            elif not self._defaults.weak_option and (
+                proposed := (direct := self._direct).put_strongly(key, data, timeout)
+            ):
                 began = self._plane.now()
                 try:
                     return direct.strong_receipt(key, await proposed)
@@ -264,7 +266,7 @@ class Store[V = Any](PublicApi, TypedKeys):
         forget_unread(self._what, key)
         options = await self._ready(options)
         state = self._core.crdt(key)
-        is_weak = (options.get("consistency") or self._defaults.level_for(options)) != "strong"
+        is_weak = (options.get("consistency") or self._level) != "strong"
         if state and (is_weak or not state.is_dead):
             return await self.operate(key, state.kind, "reset", [], **options)
         try:
@@ -560,7 +562,7 @@ class Store[V = Any](PublicApi, TypedKeys):
         """List keys in sorted order.
 
         A strong store lists the keys that `get` finds, and reads its strong data at one revision.
-        At other levels, the listing omits keys that only unreachable hosts have.
+        At other levels, the listing can lack recent writes, like a `get`.
 
         Args:
             prefix: List only keys that start with this string.
@@ -574,7 +576,8 @@ class Store[V = Any](PublicApi, TypedKeys):
         Raises:
             UsageError: An argument is invalid.
             LimitExceeded: The listing is awaited without `limit`, and exceeds 14 MiB.
-            Unavailable: A strong store could not reach a majority, or the owners of weak writes.
+            Unavailable: Some keys have no reachable owner, or a strong store could not reach a
+                majority.
         """
 
         async def read(at: str, size: int) -> Page[str]:
@@ -600,7 +603,7 @@ class Store[V = Any](PublicApi, TypedKeys):
             if self._defaults.on_partition != "degraded":
                 add_advice(error)
                 raise
-        return await keys(is_strong=False)
+        return await keys(is_strong=False, is_degraded=True)
 
     def conflicts(self, *, after: bytes = b"", follow: bool = True) -> Conflicts:
         """Read the feed of conflicts that this host has detected.
@@ -692,7 +695,11 @@ class Store[V = Any](PublicApi, TypedKeys):
         storage = self._current().log_storage(self, self._core, self._usual)
         level = consistency or (None if self._defaults.is_implicit else self._level)
         return self._parts.logs.open(
-            name, storage, consistency=level, snapshot_every=snapshot_every
+            name,
+            storage,
+            consistency=level,
+            snapshot_every=snapshot_every,
+            weak_option=self._defaults.weak_option,
         )
 
     # --- internals --------------------------------------------------------------------------------

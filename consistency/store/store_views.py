@@ -3,7 +3,6 @@
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol, Unpack
 
-from quorate.consistency.guarantees.levels import default_level
 from quorate.consistency.store.options import ReadOptions, UpdateOptions
 
 
@@ -72,7 +71,7 @@ class Layer[V = Any]:
             Siblings: The key has unresolved concurrent values.
             Unavailable: The read level could not be satisfied before the deadline.
         """
-        level = self._defaults.get("consistency") or default_level(self._defaults)
+        level = self._defaults.get("consistency") or "strong"
         if self._is_implicit and level != "strong" and options.get("session") is None:
             options["level"] = options.get("level") or "local"
         return await self._store.get(key, default=default, **options)

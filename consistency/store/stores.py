@@ -90,10 +90,11 @@ class HostStores:
         levels.check_count("siblings_max", siblings_max, SIBLINGS_LIMIT_VALUES, what)
         policy = levels.check_on_partition(on_partition, what)
         given = {"replicas": replicas, "resolver": resolver, "merge": merge, "durable": durable}
-        level = levels.default_level(given)
-        is_implicit = consistency is None and level == "strong"
-        if consistency is not None:
-            level = levels.check_update_level(consistency, crdt=consistency == "crdt", what=what)
+        is_implicit = consistency is None
+        weak_option = levels.weak_option(given) if is_implicit else ""
+        level = levels.check_update_level(
+            "strong" if is_implicit else consistency, crdt=consistency == "crdt", what=what
+        )
         levels.check_flag("durable", durable, what)
 
         def open_parts() -> StoreComponents:
@@ -103,7 +104,7 @@ class HostStores:
                 self._declarations[definition.name] = declare
             return self._parts_of(definition, defined=replicas is not None or resolver is not None)
 
-        defaults = Defaults(level, policy, durable, siblings_max, is_implicit)
+        defaults = Defaults(level, policy, durable, siblings_max, is_implicit, weak_option)
         store: Store = Store(open_parts(), defaults, open_parts)
         return store if type is None else TypedStore(store, type)
 

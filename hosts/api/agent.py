@@ -92,7 +92,7 @@ class Agent(AgentHooks):
 
     consistency: ClassVar[PlainLevel | None] = None  # pyright: ignore[reportIncompatibleVariableOverride]
     """The default level of writes to `self.state`: `strong`, `session` or `eventual`. None means
-    `strong`, except under `split_brain` and for a write with `durable=False` or `wait_for=`.
+    `strong`, except under `split_brain`.
     """
 
     # --- identity and context ---------------------------------------------------------------------

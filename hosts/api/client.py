@@ -323,8 +323,9 @@ class Client(ABC):
             siblings_max: The maximum number of concurrent values of a key, 64 by default.
             on_partition: What calls do while the host cannot reach a majority: "pause", "continue"
                 or "degraded".
-            consistency: "strong", "session" or "eventual". The default is "strong", or "eventual"
-                with `replicas`, `durable=False` or a resolver other than "lww".
+            consistency: "strong", "session" or "eventual". The default is "strong". With
+                `replicas`, `durable=False` or a resolver other than "lww", a plain write raises
+                `UsageError` unless the store or the call names its level.
             durable: Whether a write waits until it is on disk.
 
         Returns:

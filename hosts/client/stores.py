@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from quorate.consistency.guarantees.levels import weak_option
 from quorate.consistency.guarantees.session import Session
 from quorate.consistency.guarantees.tokens import check_shape
 from quorate.consistency.replica.definitions import check_key, check_store_name
@@ -143,8 +144,11 @@ class RemoteStore(Store):
         self._transport = transport
         self.name = check_store_name(name)
         self._what = f"store {self.name!r}, key"
-        self._settings = settings
-        self._defaults = Defaults("strong", is_implicit=settings.get("consistency") is None)
+        is_implicit = settings.get("consistency") is None
+        option = weak_option(settings) if is_implicit else ""
+        self._defaults = Defaults("strong", is_implicit=is_implicit, weak_option=option)
+        # A host of 0.5.0 would take such an option for the choice of the eventual level.
+        self._settings = {**settings, "consistency": "strong"} if option else settings
 
     def _call(
         self, carry: Callable[..., Awaitable[Any]], name: str, options: dict[str, Any], *call: Any
@@ -160,6 +164,8 @@ class RemoteStore(Store):
         key = check_key(args[0])  # encoding a wrong argument could be slow, or hide the mistake
         if options:
             check_names(options, _OPTION_NAMES.get(method, UPDATE_NAMES), self._describe(key))
+        if method in ("put", "delete"):
+            self._defaults.check_level_named(options, self._describe(key))
         write = writer_for(self._transport, options)
         return receipt_of(await self._call(write, "store.change", options, method, args))
 

@@ -617,8 +617,9 @@ class Host(Client, PublicApi):
                 with more raises `TooManySiblings`.
             on_partition: What calls do while this host cannot reach a majority: "pause", "continue"
                 or "degraded".
-            consistency: "strong", "session" or "eventual". The default is "strong", or "eventual"
-                with `replicas`, `durable=False` or a resolver other than "lww".
+            consistency: "strong", "session" or "eventual". The default is "strong". With
+                `replicas`, `durable=False` or a resolver other than "lww", a plain write raises
+                `UsageError` unless the store or the call names its level.
             durable: Whether a write waits until it is on disk.
 
         Returns:

@@ -14,7 +14,6 @@ from quorate.core.errors import UsageError
 from quorate.hosts.operations.call import Call
 from quorate.hosts.operations.fields import QUERY, Positive
 from quorate.hosts.operations.operation import Argument
-lazy from quorate.consistency.guarantees.levels import default_level
 lazy from quorate.core.coordination.holders import holding
 lazy from quorate.core.machine import argument_checks, locks
 lazy from quorate.core.machine.claim_checks import encode_claim
@@ -53,7 +52,7 @@ async def fence_of(
         return nullcontext()
     if request.token is None or (request.lock is None) == (request.election is None):
         raise UsageError("a fenced write needs a token, and either a lock or an election")
-    if (options.get("consistency") or default_level(options)) != "strong":
+    if options.get("consistency") not in (None, "strong"):
         raise UsageError("only a strong write can have a token, because the cluster checks it")
     kind, query = ("election", Machine.election) if request.lock is None else ("lock", Machine.lock)
     name = request.lock or request.election or ""

@@ -266,7 +266,7 @@ def _show_keys(body: Any, args: object) -> str:
 async def list_keys(call: Call, request: ListKeys) -> dict[str, Any]:
     """List a store's keys with a prefix, in order.
 
-    At the level `local`, the list omits keys that only unreachable hosts have.
+    At the level `local`, the list needs no majority, but it needs an owner of every key.
     """
     found = await _store(call, request, "eventual" if request.level == "local" else None).keys(
         request.prefix, after=request.after, limit=request.limit + 1, timeout=call.timeout
@@ -349,7 +349,7 @@ class WriteKey(Fenced):
     key: Key
     consistency: Annotated[
         Consistency | None,
-        "Defaults to strong, or to eventual with wait_for or durable=false",
+        "Defaults to strong. wait_for and durable=false need a weaker level",
         QUERY,
     ] = None
     wait_for: Annotated[

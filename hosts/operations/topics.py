@@ -222,8 +222,8 @@ class Published(Struct):
 async def publish(call: Call, request: Publish) -> Published:
     """Publish a message.
 
-    The write is strong unless `consistency`, `wait_for` or `durable=false` is given. The
-    `Idempotency-Key` becomes the message ID.
+    The write is strong by default; `wait_for` and `durable=false` need a weaker `consistency`.
+    The `Idempotency-Key` becomes the message ID.
     """
     how: Any = {"consistency": request.consistency, "durable": request.durable}
     if request.wait_for is not None:

@@ -8,6 +8,7 @@ import math
 from collections.abc import Callable
 from typing import Any, Self, TypeForm, Unpack
 
+from quorate.consistency.guarantees.levels import refuse_weak_option, weak_option
 from quorate.consistency.store.options import UpdateOptions
 from quorate.consistency.store.receipts import Receipt
 from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
@@ -88,8 +89,8 @@ class Topic[T]:
             subject: The subject that watches match against: up to 256 bytes, without `*`.
             value: The payload.
             **update: The options of a store update, such as `consistency`, `timeout`, `request_id`
-                and `retry`. The consistency is `"strong"`, unless the call has `wait_for` or
-                `durable=False`.
+                and `retry`. The default consistency is `"strong"`. `wait_for` and `durable=False`
+                need a weaker one.
 
         Returns:
             The receipt of the write. In a turn, this is the turn's receipt.
@@ -101,6 +102,8 @@ class Topic[T]:
             Unavailable: The cluster did not answer in time. The error's `outcome` tells whether the
                 message was published.
         """
+        if update and not update.get("consistency"):
+            refuse_weak_option(weak_option(update), f"topic {self.name!r}")
         if call_context.get():
             topic = named_resource(self.name)
             content = subject, value

@@ -166,7 +166,7 @@ async def read_marked(address):
 async def use_safe_defaults(client):
     """Make the calls that command version 12 changes. An older cluster must not refuse them."""
     kv, store = client.kv, client.store("default")
-    weak = client.store("single", replicas=1)
+    weak = client.store("single", replicas=1, consistency="eventual")
     keys = [f"row/{number:04}" for number in range(1100)]
     async with client.lock("l") as lock:
         assert (await store.put("k", ZONED, request_id="r")).achieved == "strong"

@@ -33,7 +33,11 @@ SHOP = "tests.live.shop"
 """The program of these hosts."""
 COUNTER = "counter:1"
 WRITERS = 8
-PLACES = ("/v1/kv/load/{}", "/v1/stores/carts/keys/{}", "/v1/stores/carts/keys/{}?wait_for=1")
+PLACES = (
+    "/v1/kv/load/{}",
+    "/v1/stores/carts/keys/{}",
+    "/v1/stores/carts/keys/{}?consistency=eventual",
+)
 
 
 class Load:

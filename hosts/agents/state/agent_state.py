@@ -11,7 +11,8 @@ from quorate.consistency.guarantees.levels import (
     PlainLevel,
     StartFrom,
     check_start_from,
-    default_level,
+    refuse_weak_option,
+    weak_option,
 )
 from quorate.consistency.store.adoption import is_weak
 from quorate.consistency.store.crdt_factories import TypedKeys
@@ -288,7 +289,7 @@ class AgentState(PublicApi, TypedKeys):
         full = self._keys.full(key)
         buffer = self._writing(key)
         level = self._level()
-        is_weak_call = options and default_level(options) == "eventual"
+        is_weak_call = options and weak_option(options)
         if level == "strong" and (is_weak_call or not self.is_strong):
             level = "crdt"
         requested = parse_write(options, level, key, crdt=True)
@@ -465,8 +466,8 @@ class AgentState(PublicApi, TypedKeys):
     def persistent(self) -> Layer:
         """A view of the same keys whose writes are on this host's disk before the reply is sent.
 
-        `persistent(wait_for=2)` waits for two disks, and `persistent(consistency="strong")` for a
-        majority.
+        `persistent(consistency="eventual", wait_for=2)` waits for two disks, and
+        `persistent(consistency="strong")` for a majority.
         """
         return persistent(self)
 
@@ -643,8 +644,8 @@ class AgentState(PublicApi, TypedKeys):
         return self._named_level() or ("strong" if self._can_be_strong else "eventual")
 
     def _write_level(self, options: Any) -> str:
-        if options and default_level(options) == "eventual":
-            return self._named_level() or "eventual"
+        if options and not (options.get("consistency") or self._named_level()):
+            refuse_weak_option(weak_option(options), f"agent {self._holder.name!r}")
         return self._level()
 
     @property

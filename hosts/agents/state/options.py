@@ -21,7 +21,8 @@ class WriteOptions(TypedDict, total=False):
 
     consistency: UpdateLevel | None
     """`strong`, `session`, `eventual`, or `crdt` for CRDTs. Defaults to the level that the turn's
-    caller requested, or else to the class's `consistency`, or else to `strong`.
+    caller requested, or else to the class's `consistency`, or else to `strong`. A plain write
+    with `wait_for` or `durable=False` needs a weak level from one of these.
     """
     wait_for: int
     """The commit waits until this many hosts have the turn on disk. 1 means only this host."""

@@ -21,8 +21,8 @@ async def start(cluster, host_id):
 def stores_of(host):
     return {
         "strong": host.store("strong"),
-        "single": host.store("single", replicas=1),
-        "triple": host.store("triple", replicas=3),
+        "single": host.store("single", replicas=1, consistency="eventual"),
+        "triple": host.store("triple", replicas=3, consistency="eventual"),
     }
 
 

@@ -9,8 +9,9 @@ from quorate.chaos.selftest.mutants.mutant import Mutant
 from quorate.chaos.selftest.subjects.stores.subject import StoresSubject
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.run import Report, Run
-from quorate.consistency.guarantees import levels
+from quorate.consistency.store import stores as host_stores
 from tests.amounts import seed_batches
+from tests.consistency.store.sides import weak_defaults
 
 pytestmark = pytest.mark.slow
 
@@ -56,7 +57,7 @@ def test_every_seed_holds(seeds: range) -> None:
 
 def test_a_weak_default_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """The simulator's strong calls name no level."""
-    monkeypatch.setattr(levels, "default_level", lambda options: "eventual")
+    monkeypatch.setattr(host_stores, "Defaults", weak_defaults)
     assert any("strong:" in one for seed in range(SEEDS_MAX) for one in run(seed).findings)
 
 

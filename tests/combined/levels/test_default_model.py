@@ -7,10 +7,10 @@ from contextlib import suppress
 import pytest
 
 from quorate import CompareFailed, Unavailable
-from quorate.consistency.guarantees import levels
+from quorate.consistency.store import stores as host_stores
 from quorate.consistency.strong_plane import StrongPlane
 from tests.combined.levels.support import KEYS, SEEDS, uneven_cluster
-from tests.consistency.store.sides import pass_time
+from tests.consistency.store.sides import pass_time, weak_defaults
 from tests.scenarios import run_scenario
 
 pytestmark = pytest.mark.slow
@@ -148,7 +148,7 @@ async def link_without_compare(plane, store, key, stamp, before, value, timeout_
 @pytest.mark.parametrize(
     ("owner", "name", "bug"),
     [
-        pytest.param(levels, "default_level", lambda options: "eventual", id="a weak default"),
+        pytest.param(host_stores, "Defaults", weak_defaults, id="a weak default"),
         pytest.param(StrongPlane, "link", link_without_compare, id="an update without a compare"),
     ],
 )

@@ -4,6 +4,7 @@ import asyncio
 from contextlib import asynccontextmanager
 
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.consistency.store.options import Defaults
 from tests.scenarios import FAST
 
 
@@ -48,3 +49,9 @@ def key_owned(cluster, *, by="", not_by="", prefix="k"):
 
 async def feed(store):
     return [one async for one in store.conflicts(follow=False)]
+
+
+def weak_defaults(*fields):
+    """An injected bug for `stores.Defaults`: a store that names no level is eventual."""
+    defaults = Defaults(*fields)
+    return defaults._replace(consistency="eventual") if defaults.is_implicit else defaults

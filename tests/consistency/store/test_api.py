@@ -174,7 +174,9 @@ async def test_concurrent_values_by_resolver(harness: StoreCluster) -> None:
     a, b, c = harness.hosts
     for resolver, merge in (("lww", None), ("siblings", None), ("merge", semantic_merge)):
         name = harness.name()
-        stores = [h.store(name, resolver=resolver, merge=merge) for h in (a, b, c)]
+        stores = [
+            h.store(name, resolver=resolver, merge=merge, consistency="eventual") for h in (a, b, c)
+        ]
         await stores[0].put("warm", 1, wait_for=3)
         for store in stores:
             await store.get("warm")
@@ -226,7 +228,7 @@ async def test_a_merge_function_that_fails_loses_nothing(harness: StoreCluster) 
         return max(values, key=lambda value: (value["qty"], str(value)))
 
     name = harness.name()
-    stores = [h.store(name, resolver="merge", merge=by_qty) for h in (a, b)]
+    stores = [h.store(name, resolver="merge", merge=by_qty, consistency="eventual") for h in (a, b)]
     await stores[0].put("warm", {"qty": 1}, wait_for=3)
     await stores[1].get("warm")
     for n in range(20):  # until neither put had seen the other one
@@ -249,7 +251,9 @@ async def test_a_merge_function_that_fails_loses_nothing(harness: StoreCluster) 
 async def test_a_store_definition_is_decided_once(harness: StoreCluster) -> None:
     a, b, c = harness.hosts
     name = harness.name()
-    await a.store(name, replicas=2, resolver="siblings").put("k", 1, wait_for=2)
+    await a.store(name, replicas=2, resolver="siblings", consistency="eventual").put(
+        "k", 1, wait_for=2
+    )
     await until(b, lambda: b.runtime.stores.request_handler.plane.catalog.peek(name))
     with pytest.raises(ConfigError, match="replicas=2, but this call passes replicas=3"):
         b.store(name, replicas=3, resolver="siblings")
@@ -260,8 +264,8 @@ async def test_a_store_definition_is_decided_once(harness: StoreCluster) -> None
     )
     other = harness.name()
     answers = await asyncio.gather(
-        a.store(other, replicas=2).put("k", 1),
-        c.store(other, replicas=1).put("k", 1),
+        a.store(other, replicas=2, consistency="eventual").put("k", 1),
+        c.store(other, replicas=1, consistency="eventual").put("k", 1),
         return_exceptions=True,
     )
     assert sum(isinstance(answer, ConfigError) for answer in answers) == 1

@@ -157,7 +157,7 @@ async def test_keys_and_values_over_their_limits(harness: StoreCluster) -> None:
 
 async def test_more_hosts_than_there_are(harness: StoreCluster) -> None:
     a, _, _ = harness.hosts
-    store = a.store(harness.name(), replicas=5)
+    store = a.store(harness.name(), replicas=5, consistency="eventual")
     await store.put("warm", 1)
     with pytest.raises(NotCommitted, match="its owners are only"):
         await store.put("k", 1, wait_for=4)

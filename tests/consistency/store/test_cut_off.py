@@ -71,7 +71,7 @@ async def test_each_level_in_a_minority_and_after_the_heal() -> None:
 
         assert (await store.put("k", "alone")).achieved == "eventual"
         await store.pn_counter("likes").increment(2)
-        new = lone.store("defined-alone", replicas=3)
+        new = lone.store("defined-alone", replicas=3, consistency="eventual")
         await new.put("k", 1, timeout=5)
         assert await new.get("k") == 1
         await go_on[rest[0].id].put("k2", "elsewhere", wait_for=2)
@@ -101,7 +101,7 @@ async def test_a_severed_bound_is_refused_though_links_are_up() -> None:
         )
         b.runtime.stores.on_message = lambda peer, message: None  # type: ignore[method-assign]
         await a.store("s", consistency="eventual").put("k", "new")
-        alone = b.store("s", replicas=3)
+        alone = b.store("s", replicas=3, consistency="eventual")
         for peer in ("a", "c"):
             cluster.hosts[peer].runtime.group.requests.handle("store.read", _refuse)
         for level in (bounded(versions=0), bounded(ms=100)):
@@ -119,7 +119,7 @@ def _refuse(peer: str, args: list[object], reply: object) -> None:
 async def test_calls_of_a_stopping_host_end() -> None:
     async with VirtualCluster.local(2, **FAST) as cluster:
         a, b = cluster.hosts.values()
-        store = a.store("s", replicas=2)
+        store = a.store("s", replicas=2, consistency="eventual")
         await store.put("k", 1, wait_for=2)
         await cluster.kill(b)
         waiting = [

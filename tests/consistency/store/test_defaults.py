@@ -8,6 +8,7 @@ import pytest
 
 from quorate import NoQuorum, StaleReplica, UsageError, VersionConflict, semantic_merge
 from quorate.consistency.store import adoption
+from tests.async_tests import run_test
 from tests.consistency.store.sides import isolate, key_owned, pass_time, rejoin, running
 from tests.scenarios import run_scenario
 
@@ -25,33 +26,102 @@ async def default_stores(size, **options):
         yield cluster, {name: host.store("s") for name, host in cluster.hosts.items()}, weak
 
 
-async def test_only_an_option_of_weak_writes_keeps_an_unset_level_eventual():
+async def assert_level_must_be_named(store, **options):
+    log = store.events("log")
+    for call in (
+        lambda **named: store.put("k", 1, **options, **named),
+        lambda **named: store.update("k", abs, default=1, **options, **named),
+        lambda **named: store.delete("k", **options, **named),
+        lambda **named: store.persistent(**options).put("k", 1, **named),
+    ):
+        with pytest.raises(UsageError, match="only to weak writes"):
+            await call()
+        assert (await call(consistency="eventual")).achieved == "eventual"
+    with pytest.raises(UsageError, match="only to weak writes"):
+        await log.append(1, **options)
+    assert (await log.append(1, consistency="eventual", **options)).level == "eventual"
+    assert (await store.pn_counter("n").increment(**options)).achieved == "crdt"
+
+
+async def test_an_option_of_weak_writes_needs_a_named_level():
     async with default_stores(1) as (cluster, stores, _):
         host, store = cluster.hosts["a"], stores["a"]
-        for number, (options, level) in enumerate(
+        for number, options in enumerate(
             [
-                ({"resolver": "lww", "durable": True, "on_partition": "pause"}, "strong"),
-                ({"replicas": 3, "consistency": "strong"}, "strong"),
-                ({"replicas": 3}, "eventual"),
-                ({"durable": False}, "eventual"),
-                ({"resolver": "siblings"}, "eventual"),
-                ({"merge": semantic_merge}, "eventual"),
+                {"replicas": 3},
+                {"durable": False},
+                {"resolver": "siblings"},
+                {"merge": semantic_merge},
             ]
         ):
-            handle = host.store(f"s{number}", **options)
-            assert (await handle.put("k", 1)).achieved == level
-            assert (await handle.events("log").append(1)).level == level
-        for options, level in [
-            ({}, "strong"),
-            ({"durable": True, "on_partition": "pause"}, "strong"),
-            ({"session": host.session()}, "strong"),
-            ({"wait_for": 1}, "eventual"),
-            ({"replicas": 1}, "eventual"),
-            ({"durable": False}, "eventual"),
-        ]:
-            assert (await store.put("k", 1, **options)).achieved == level
-            assert (await store.update("k", abs, **options)).achieved == level
-            assert (await store.events("log").append(1, **options)).level == level
+            await assert_level_must_be_named(host.store(f"s{number}", **options))
+            named = host.store(f"s{number}", consistency="eventual", **options)
+            assert (await named.put("k", 1)).achieved == "eventual"
+            # The stored definition is no option of a later handle.
+            assert (await host.store(f"s{number}").put("k", 2)).achieved == "strong"
+        for options in [{"wait_for": 1}, {"replicas": 1}, {"durable": False}]:
+            await assert_level_must_be_named(store, **options)
+        with pytest.raises(UsageError, match="only to weak writes"):
+            await store.put("k", 1, wait_for=1, on_partition="degraded")
+        for number, options in enumerate(
+            [
+                {"resolver": "lww", "durable": True, "on_partition": "pause"},
+                {"replicas": 3, "consistency": "strong"},
+            ]
+        ):
+            handle = host.store(f"strong{number}", **options)
+            assert (await handle.put("k", 1)).achieved == "strong"
+            assert (await handle.events("log").append(1)).level == "strong"
+        for options in [{"durable": True, "on_partition": "pause"}, {"session": host.session()}]:
+            assert (await store.put("k", 1, **options)).achieved == "strong"
+            assert (await store.update("k", abs, **options)).achieved == "strong"
+            assert (await store.events("log").append(1, **options)).level == "strong"
+
+
+async def test_an_eventual_listing_needs_an_owner_of_every_key():
+    async with running(4, replicas=2) as (cluster, stores):
+        keys = [f"k{number:02}" for number in range(30)]
+        for key in keys:
+            await stores["a"].put(key, 1, wait_for=2)
+        await cluster.kill("d")
+        assert await stores["a"].keys() == keys
+        await cluster.kill("c")
+        with pytest.raises(StaleReplica, match="c, d"):
+            await stores["a"].keys(timeout=3)
+
+
+async def test_a_degraded_listing_of_strong_keys_needs_no_owner():
+    async with running(3, replicas=1, consistency="strong", on_partition="degraded") as (
+        cluster,
+        stores,
+    ):
+        await stores["c"].put("k", 1)
+        await isolate(cluster, "c")
+        assert await stores["c"].keys() == ["k"]
+
+
+async def no_peers(*_):
+    return []
+
+
+@pytest.mark.parametrize(
+    ("bug", "test"),
+    [
+        (
+            ("quorate.consistency.guarantees.levels.weak_option", lambda _: ""),
+            test_an_option_of_weak_writes_needs_a_named_level,
+        ),
+        (
+            ("quorate.consistency.store.listing.Listing._of_peers", no_peers),
+            test_an_eventual_listing_needs_an_owner_of_every_key,
+        ),
+    ],
+    ids=["an option is ignored", "keys are omitted"],
+)
+def test_an_unnamed_weak_guarantee_is_detected(bug, test, monkeypatch):
+    monkeypatch.setattr(*bug)
+    with pytest.raises((AssertionError, pytest.fail.Exception)):
+        run_test(test)
 
 
 async def test_a_minority_merges_crdts_and_is_told_how_to_write_anything_else():

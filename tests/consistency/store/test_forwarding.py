@@ -223,7 +223,7 @@ async def write_until_refused(host: Host, acknowledged: list[int]) -> None:
 async def test_a_host_that_leaves_hands_over_first_and_one_that_comes_takes_over() -> None:
     async with VirtualCluster.local(3, **FAST) as cluster:
         hosts = list(cluster.hosts.values())
-        store = hosts[0].store("s", replicas=2)
+        store = hosts[0].store("s", replicas=2, consistency="eventual")
         await asyncio.gather(*(store.put(str(n), n, wait_for=2) for n in range(60)))
         address = free_addresses(1)[0]
         peers = {**cluster.peers, "d": address}

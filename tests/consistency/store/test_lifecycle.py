@@ -104,7 +104,7 @@ async def test_definitions_and_rings_travel_to_hosts_that_were_away() -> None:
     async with VirtualCluster.local(3, **FAST) as cluster:
         a, b, c = cluster.hosts.values()
         await cluster.stop_host(c)
-        receipt = await a.store("s", replicas=2).put("k", 1, timeout=10)
+        receipt = await a.store("s", replicas=2, consistency="eventual").put("k", 1, timeout=10)
         again = await cluster.restart("c")
         await until(again, lambda: "s" in again.runtime.stores.request_handler.plane.catalog.agreed)
         await until(again, lambda: again.runtime.stores.request_handler.plane.epoch)

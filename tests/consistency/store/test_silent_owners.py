@@ -231,7 +231,7 @@ async def test_a_new_store_is_read_before_its_owners_have_heard_of_it(
 
     for host in s.cluster.hosts.values():
         for key in range(4):
-            store = host.store(f"new-{host.id}-{key}", replicas=replicas)
+            store = host.store(f"new-{host.id}-{key}", replicas=replicas, consistency="eventual")
             assert await store.get(str(key), level="local") is None
 
 

@@ -168,7 +168,10 @@ def test_a_replay_after_a_restart_has_the_details():
 def test_equal_concurrent_objects_are_not_siblings():
     async def main() -> None:
         async with VirtualCluster.local(2) as cluster:
-            stores = [host.store("s", resolver="siblings") for host in cluster.hosts.values()]
+            stores = [
+                host.store("s", resolver="siblings", consistency="eventual")
+                for host in cluster.hosts.values()
+            ]
             for store in stores:
                 await store.put("opened", True, consistency="strong")
             for key, other in ("same", {"y": 2, "x": 1}), ("other", {"y": 3, "x": 1}):

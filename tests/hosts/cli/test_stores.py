@@ -66,9 +66,11 @@ async def test_a_key_is_written_and_read_with_its_receipt_and_session(
         first,
     )
     token = second.removeprefix("session ")
-    assert await shell.run("store", "put", "carts", "x", "1", "--from-memory") == 0
+    from_memory = ("store", "put", "carts", "x", "1", "--from-memory")
+    assert await shell.run(*from_memory) != 0
+    assert await shell.run(*from_memory, "--consistency", "eventual") == 0
     assert "in memory at a" in shell.out
-    assert options[-1] == {"durable": False}
+    assert options[-1] == {"consistency": "eventual", "durable": False}
     get = ("store", "get", "carts", "ann b")
     assert await shell.run(*get, "--level", "session", "--session", token) == 0
     assert json.loads(shell.out.split("register")[0]) == {"qty": 2}

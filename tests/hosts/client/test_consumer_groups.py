@@ -48,7 +48,9 @@ async def test_a_publish_is_strong_and_a_second_pattern_is_refused():
     async with connected() as (_, client):
         topic = client.topic("t")
         assert (await topic.publish("a", 1)).achieved == "strong"
-        assert (await topic.publish("a", 2, durable=False)).achieved == "eventual"
+        assert (
+            await topic.publish("a", 2, durable=False, consistency="eventual")
+        ).achieved == "eventual"
         assert (await anext(topic.watch("a", group="g", after=0))).value == 1
         with pytest.raises(quorate.UsageError, match="has the pattern 'a'"):
             await anext(topic.watch("b", group="g"))

@@ -142,7 +142,7 @@ async def test_settings_are_checked_although_the_store_is_open():
 async def test_settings_that_lose_against_another_definition_stay_refused():
     async with connected() as (_, client):
         winner = client.store("documents", resolver="lww")
-        loser = client.store("documents", resolver="siblings")
+        loser = client.store("documents", resolver="siblings", consistency="eventual")
         await asyncio.gather(winner.put("key", 1), loser.put("other", 2), return_exceptions=True)
         assert await client.store("documents").get("key") == 1
         with pytest.raises(quorate.ConfigError):

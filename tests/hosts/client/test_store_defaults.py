@@ -9,14 +9,18 @@ pytestmark = pytest.mark.processes
 
 
 @scenario
-async def test_a_store_is_strong_unless_an_option_is_only_for_weak_writes():
+async def test_an_option_of_weak_writes_needs_a_named_level():
     async with connected() as (_, client):
+        plain, replicated = client.store("s"), client.store("s", replicas=3)
+        for call in (plain.put("k", 2, wait_for=1), replicated.put("k", 2), replicated.delete("k")):
+            with pytest.raises(quorate.UsageError, match="only to weak writes"):
+                await call
         receipts = [
-            await client.store("s").put("k", 1),
-            await client.store("s").put("k", 2, wait_for=1),
-            await client.store("s", replicas=3).put("k", 3),
+            await plain.put("k", 1),
+            await replicated.pn_counter("n").increment(wait_for=1),
+            await replicated.put("k", 3, consistency="eventual"),
         ]
-        assert [one.achieved for one in receipts] == ["strong", "eventual", "eventual"]
+        assert [one.achieved for one in receipts] == ["strong", "crdt", "eventual"]
         assert await client.store("s").get("k") == 3
 
 

@@ -56,8 +56,10 @@ async def test_a_key_is_written_read_and_deleted_at_a_level_with_receipts(
         assert (body["value"], body["level"], body["host"]) == ({"qty": 2}, "linearizable", "a")
         assert body["version"] == receipt["version"]
         assert "Session-Token" not in answer.headers
-    assert (await http.put(f"{key}?wait_for=1&durable=true", json={"qty": 3})).status == 200
-    assert options[-1] == {"wait_for": 1, "durable": True}
+    assert (await http.put(f"{key}?wait_for=1", json={"qty": 3})).status == 400
+    query = "consistency=eventual&wait_for=1&durable=true"
+    assert (await http.put(f"{key}?{query}", json={"qty": 3})).status == 200
+    assert options[-1] == {"consistency": "eventual", "wait_for": 1, "durable": True}
     assert await carts.get("ann/1") == {"qty": 3}
     await http.get(f"{key}?staleness_ms=200")
     assert options[-1] == {"level": bounded(ms=200)}

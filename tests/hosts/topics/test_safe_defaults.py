@@ -59,8 +59,12 @@ async def test_a_publish_is_strong_unless_it_has_a_weak_option():
         topic = a.topic("t")
         assert (await topic.publish("n", 0)).achieved == "strong"
         assert (await topic.publish("n", 0, session=a.session())).achieved == "strong"
-        assert (await topic.publish("n", 0, wait_for=2)).achieved == "eventual"
-        assert (await topic.publish("n", 0, durable=False)).achieved == "eventual"
+        assert (
+            await topic.publish("n", 0, wait_for=2, consistency="eventual")
+        ).achieved == "eventual"
+        assert (
+            await topic.publish("n", 0, durable=False, consistency="eventual")
+        ).achieved == "eventual"
         cut_off(cluster, a)
         with pytest.raises(quorate.Unavailable):
             await topic.publish("n", 0)

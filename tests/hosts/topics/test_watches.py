@@ -31,9 +31,11 @@ async def test_a_message_has_its_type_and_says_where_it_is_from(cluster, a, b, c
     correlation_id.set("req-1")
     await a.topic("t").publish("sent.1", Order(0), consistency="eventual")
     await a.topic("t").publish("paid.1", "no order", consistency="eventual")
-    receipt = await a.topic("t").publish("paid.2", Order(2), wait_for=3, session=a.session())
+    receipt = await a.topic("t").publish(
+        "paid.2", Order(2), wait_for=3, session=a.session(), consistency="session"
+    )
     assert (receipt.achieved, len(receipt.replicas)) == ("session", 3)
-    await a.topic("t").publish("paid.3", Order(3), durable=False)
+    await a.topic("t").publish("paid.3", Order(3), durable=False, consistency="eventual")
     with pytest.raises(quorate.WrongType):
         await anext(watch)
     one, other = await read(watch)
@@ -82,7 +84,7 @@ async def test_eventual_messages_outlive_their_host_and_a_restart(cluster, a, b,
     await cluster.kill(c)
     heal(cluster)
     with patch.object(unsequenced, "GATHER_S", 100):
-        await b.topic("t").publish("n", 1, wait_for=2)
+        await b.topic("t").publish("n", 1, wait_for=2, consistency="eventual")
     await cluster.kill(b)
     await cluster.restart(c.id)
     assert sorted(await values(a.topic("t").watch(after=0, group="g"), 8)) == [0, 1, 2]

@@ -44,6 +44,7 @@ class Turn:
         self.message = SimpleNamespace(level=level)
         self.closed = False
         self.held_by = None
+        self.unread_fields = None
         self.buffer: Any = None
         self.receipt: Any = None
         self.marks: list[list[Any]] = []

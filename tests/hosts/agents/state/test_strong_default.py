@@ -131,8 +131,8 @@ async def test_a_host_that_lacks_strong_updates_waits_for_a_majority(monkeypatch
     [
         (Tally, {}, True),
         (Tally, {"durable": True}, True),
-        (Tally, {"durable": False}, False),
-        (Tally, {"wait_for": 2}, False),
+        (Tally, {"consistency": "eventual", "wait_for": 2}, False),
+        (Split, {"durable": False}, False),
         (Tally, {"consistency": "eventual"}, False),
         (Split, {}, False),
     ],
@@ -141,6 +141,15 @@ async def test_what_an_unset_level_means(cls, options, is_strong):
     async with one_on_b(cls) as (_, tally):
         await tally.write(options)
         assert (receipts[-1].level == "strong") == (receipts[-1].index is not None) == is_strong
+
+
+@pytest.mark.parametrize("options", [{"durable": False}, {"wait_for": 2}])
+async def test_an_option_of_weak_writes_needs_a_named_level(options):
+    async with one_on_b(Tally) as (_, tally):
+        with pytest.raises(quorate.UsageError, match="only to weak writes"):
+            await tally.write(options)
+        await tally.options(consistency="eventual").write(options)
+        assert receipts[-1].index is None
 
 
 async def test_an_agent_that_is_started_with_split_brain_is_eventual():

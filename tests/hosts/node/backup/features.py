@@ -189,7 +189,7 @@ class Features:
     async def _topics(self, writer, reader, now, size):
         every = [*self.rounds, now]
         await writer.topic("orders").publish("paid.ann", now, consistency="strong")
-        await writer.topic("orders").publish("note", now, wait_for=size)
+        await writer.topic("orders").publish("note", now, wait_for=size, consistency="eventual")
         for pattern in ("paid.*", "note"):
             watch = reader.topic("orders").watch(pattern, after=0)
             assert [(await anext(watch)).value for _ in every] == every

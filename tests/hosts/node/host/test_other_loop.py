@@ -88,8 +88,12 @@ REFUSED: dict[str, Callable[[Host], Awaitable[Any]]] = {
     "lock": lambda h: enter(h.lock("x")),
     "election": lambda h: enter(h.election("x").campaign()),
     "store.put": lambda h: h.store("plain").put("x", 1),
-    "store.put, with options": lambda h: h.store("plain").put("x", 1, wait_for=1),
-    "store.put, in memory": lambda h: h.store("plain").put("x", 1, durable=False),
+    "store.put, with options": lambda h: h.store("plain").put(
+        "x", 1, wait_for=1, consistency="eventual"
+    ),
+    "store.put, in memory": lambda h: h.store("plain").put(
+        "x", 1, durable=False, consistency="eventual"
+    ),
     "store.put, eventual": lambda h: h.store("plain").put("x", 1, consistency="eventual"),
     "store.update": lambda h: h.store("plain").update("kept", lambda _: 2),
     "store.delete": lambda h: h.store("plain").delete("kept"),
