@@ -27,6 +27,7 @@ from quorate.core.errors import (
     StartFailed,
     Timeout,
     UnknownClass,
+    Unsupported,
 )
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.transport import GroupTransport
@@ -41,7 +42,7 @@ from quorate.hosts.agents.messaging.deferred_tells import (
 from quorate.hosts.agents.messaging.proxy_types import KnownClass, Starts
 from quorate.hosts.agents.model import failed_starts
 from quorate.hosts.agents.model.classes import BUILT_IN, Method
-from quorate.hosts.agents.model.failed_agents import end_pause, last_pause
+from quorate.hosts.agents.model.failed_agents import end_pause, last_pause, still_failed
 from quorate.hosts.agents.model.hooks import AgentHooks
 from quorate.hosts.agents.model.names import check_name
 from quorate.hosts.agents.model.start_spec import Spec, encode_meta, meta_of
@@ -368,6 +369,30 @@ class AgentService:
             return is_failed
 
         return await self.group.once.again(attempt, **change)
+
+    async def restart_in_place(self, name: str, old_epoch: int, why: str, timeout: float) -> None:
+        """Replace a failed or running instance of `old_epoch`, and wait for `on_activate`.
+
+        The agent keeps its life and state. The call is idempotent. Raises `QuorateError`.
+        """
+        until = self._until(timeout)
+        while True:
+            record = self._directory.lookup(name)
+            if record is None:
+                raise AgentNotFound(f"agent {name!r} does not exist")
+            if record.status == "failed":
+                if record.epoch > old_epoch:
+                    raise still_failed(name)
+                await self.restart(name, timeout=self._left_s(until))
+            elif self._directory.runs(record):
+                # A host of 0.5.0 keeps a running instance, and activates any other on demand.
+                with suppress(Unsupported):
+                    await self.remote.restart(record, old_epoch, why, until)
+                return
+            if self._directory.lookup(name) == record:
+                await self._directory.wait(name, until, AGAIN_S)
+            if self._now() >= until:
+                raise Timeout(f"agent {name!r} has not restarted yet")
 
     async def move(
         self, name: str, to: str, strategy: str | None, **change: Unpack[WriteKeywords]

@@ -3,6 +3,7 @@
 `Agents` checks arguments, and calls a host's `AgentService` or its counterpart on a client.
 """
 
+import asyncio
 import builtins
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -23,6 +24,7 @@ from quorate.core.calls.pagination import check_limit
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import (
+    AgentNotFound,
     UnknownClass,
     UsageError,
 )
@@ -45,7 +47,7 @@ from quorate.hosts.agents.ownership.owner_links import check_link
 from quorate.hosts.api.agent_service import AgentService, deadline_of
 from quorate.hosts.api.ignored_args import IgnoredArgsCheck
 from quorate.hosts.api.listing import AgentInfo, AgentPages, filter_of
-from quorate.hosts.api.start_plans import START_S, Blueprint
+from quorate.hosts.api.start_plans import SIZE_KEPT_S, START_S, Blueprint
 from quorate.hosts.queues.handler_runner import Stage
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.queue import Queue, QueueOptions, Work
@@ -233,7 +235,8 @@ class Agents(PublicApi):
             on_conflict: What to do if the name is in use. `"fail"` raises `NameTaken`.
                 `"use_existing"` adds the owners to the existing agent and returns its proxy.
                 `"replace"` stops the existing agent, which deletes its state unless its class sets
-                `keep_state`.
+                `keep_state`. A `Pool` or a `Supervisor` is redefined in place instead, and its
+                agents keep their state.
             on_orphan: What to do when the last owner is gone: `"stop"` the agent, let it
                 `"continue"`, or have its owner's owners `"adopt"` it.
             resources: The amounts to reserve on its host, such as `{"memory_mb": 64}`.
@@ -259,7 +262,8 @@ class Agents(PublicApi):
             ClusterAtCapacity: No host satisfies `resources` and `needs`.
             UnknownClass: The class is not registered and cannot be loaded.
             StartFailed: The agent's constructor, `on_start` or `on_activate` failed.
-            UsageError: An argument is invalid.
+            UsageError: An argument is invalid, or the new definition of a `Pool` or a `Supervisor`
+                would lose state.
             Unavailable: The cluster did not answer in time.
         """
         name = check_name(name)
@@ -280,6 +284,9 @@ class Agents(PublicApi):
                 f"args= must be a dict, which the agent reads as self.args, not {args!r:.60}"
             ) from None
         until = deadline_of(self._group, timeout)
+        is_plan = what == BUILT_IN
+        if is_plan and on_conflict == "replace" and await self._redefine(name, args, meta, until):
+            on_conflict = "use_existing"
         start = {
             "owner": owner,
             "on_orphan": on_orphan,
@@ -305,6 +312,26 @@ class Agents(PublicApi):
         if on_conflict == "use_existing":
             self._check_args(cls, name, args)
         return cast(A, self._known(cls, name, None))
+
+    async def _redefine(self, name: str, plan: dict[str, Any], meta: Any, until: float) -> bool:
+        """Give a pool or a supervisor a new plan. Returns False if the name must be replaced."""
+
+        def left_s() -> float:
+            return max(0.0, until - self._group.clock.monotonic())
+
+        first = await self.list(prefix=name, limit=1)
+        if any(one.name == name and one.kind != BUILT_IN for one in first):
+            return False
+        try:
+            await self.restart(name, timeout=left_s())  # it may have given up
+            if not await self.get(name).options(timeout=left_s()).redefine(plan):
+                return False
+        except AgentNotFound:
+            return True  # a replace could hit the agents of a concurrent start
+        await self.update_meta(name, meta, timeout=left_s())
+        await self.get(name).options(timeout=left_s()).start_children()
+        await asyncio.sleep(SIZE_KEPT_S)
+        return True
 
     async def spawn[A: AgentHooks](
         self, cls: type[A], *, args: Mapping[str, Any] | None = None

@@ -14,6 +14,7 @@ from quorate.core.calls.pagination import PageBudget
 from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.errors import (
     AgentNotFound,
+    Moved,
     NotFound,
     QuorateError,
     Timeout,
@@ -38,11 +39,13 @@ if TYPE_CHECKING:
 DESCRIBE: Final = "agent.describe"
 DRAIN: Final = "agent.drain"
 GONE: Final = "agent.gone"
+RESTART: Final = "agent.restart"
 STATE: Final = "agent.state"
 SETTINGS: Final = "agent.settings"
 IS_STORED: Final = True
 """The last argument of `SETTINGS`. Without it, a host of 0.5.0 does not wait for the override."""
 GONE_TIMEOUT_S: Final = 5.0
+RESTART_WAIT_S: Final = 2.0
 MAILBOX_SHOWN_MESSAGES: Final = 100
 ASK_SHARE_RATIO: Final = 0.9
 LABELS_MAX: Final = 64
@@ -76,6 +79,7 @@ class AgentRpc(TaskOwner):
         requests.handle(DESCRIBE, self._on_describe)
         requests.handle(DRAIN, self._on_drain)
         requests.handle(GONE, self._on_gone)
+        requests.handle(RESTART, self._on_restart)
         requests.handle(STATE, self._on_state)
         requests.handle(SETTINGS, self._on_settings)
 
@@ -169,6 +173,33 @@ class AgentRpc(TaskOwner):
         if (error := await activation.run_turn(read_state, label="inspect")) is not None:
             raise as_agent_error(error)
         return found
+
+    async def restart(self, record: AgentRecord, old_epoch: int, why: str, until: float) -> None:
+        """Have the agent's host end its instance of `old_epoch`, and activate a later one.
+
+        Raises `Unavailable` until that activation has succeeded, and `Unsupported` if the host runs
+        0.5.0.
+        """
+        await self._ask(record.host, RESTART, [record.name, record.epoch, old_epoch, why], until)
+
+    def _on_restart(self, peer: str, args: list[Any], reply: Reply) -> None:
+        name, epoch, old_epoch, why = args
+        self._answer(self._restart(str(name), int(epoch), int(old_epoch), str(why)), reply)
+
+    async def _restart(self, name: str, epoch: int, old_epoch: int, why: str) -> bool:
+        await self._hear_of(name, epoch)
+        activations = self.parts.activations
+        old = activations.live.get(name)
+        if old is not None and old.epoch <= old_epoch:
+            if self.is_moving(name):
+                raise Moved(f"agent {name!r} is moving")
+            await self.health_monitor.restarts.restart_now(old, why)
+        brought_up = activations.activation_for(name, epoch).brought_up
+        await asyncio.wait([brought_up], timeout=RESTART_WAIT_S)
+        if not brought_up.done():
+            raise Timeout(f"agent {name!r} is still being activated")
+        brought_up.result()
+        return True
 
     async def wait_gone(self, record: AgentRecord, until: float) -> None:
         """Wait until a stopped agent's host knows of the stop and accepts no more messages.

@@ -2,7 +2,8 @@
 
 Calls go directly to the members. The agent under the pool's name only keeps them alive. A member's
 load is the number of this process's calls that it has not answered, so a slow or busy member gets
-fewer calls. A call moves to another member only if it certainly did not run.
+fewer calls. A call moves to another member only if it certainly did not run, and never from
+`at(key)`.
 """
 
 import asyncio
@@ -16,30 +17,44 @@ from hashlib import blake2b
 from typing import Any, Final, Self, Unpack, cast
 from weakref import WeakValueDictionary
 
-from quorate.core.errors import AgentNotFound, BreakerOpen, Overloaded, StartFailed, UsageError
+from quorate.core.calls.caller import read_refusal
+from quorate.core.errors import (
+    AgentNotFound,
+    BreakerOpen,
+    Overloaded,
+    StartFailed,
+    Unavailable,
+    UsageError,
+)
 from quorate.core.overload_errors import RAISED_IN
 from quorate.core.structures.type_guards import is_int
 from quorate.core.system.tasks import cancel_and_wait
 from quorate.hosts.api.agent import Agent
 from quorate.hosts.api.agents import Start
-from quorate.hosts.api.start_plans import START_S, Blueprint, KindOf, ProxyOf
+from quorate.hosts.api.plan_changes import MOVE_KEYS
+from quorate.hosts.api.start_plans import SIZE_KEPT_S, START_S, Blueprint, KindOf, ProxyOf
 from quorate.hosts.api.supervisor import AGENTS_MAX, Child
 
 LOAD_RATIO: Final = 1.25
 STICKY_CALLS: Final = 16
-"""A key moves off its member when that member's pending calls reach both this number and
-`LOAD_RATIO` times the mean.
+"""A key of `prefer` moves off its member when that member's pending calls reach both this
+number and `LOAD_RATIO` times the mean.
 """
+SIZE_CHECK_S: Final = 0.25
+RESTART_WAITS_S: Final = (0.05, 0.2, 0.75, 2.0, 0.0)
+"""The waits of a call whose only member is missing, and is about to be restarted."""
 
 
 class _Members:
     """The members of one pool and their load, shared by all its handles in this process."""
 
-    def __init__(self, proxy_of: ProxyOf, keeper: Any, cls: Any) -> None:
+    def __init__(self, proxy_of: ProxyOf, keeper: Any, cls: Any, size: int) -> None:
         self.proxy: Callable[[str], Any] = lambda name: proxy_of(cls, name, None)
         self.keeper = keeper
+        self._size = size
         self._names: deque[str] = deque()
         self._asking = asyncio.Lock()
+        self._checked_at = 0.0
         self.load: Counter[str] = Counter()
 
     async def names(self, *, fresh: bool = False) -> deque[str]:
@@ -47,10 +62,35 @@ class _Members:
         if fresh or not self._names:
             async with self._asking:
                 if fresh or not self._names:
-                    keeper = self.keeper.options(timeout=START_S, retry=10)
-                    self._names = deque(await keeper.children())
-                    self._names.rotate(random.randrange(len(self._names)))  # spread the first calls
+                    await self._fetch(timeout=START_S, retry=10)
         return self._names
+
+    async def check_size(self) -> None:
+        """Raise `UsageError` if the pool was resized, so that a key has one member everywhere."""
+        if read_refusal("pool") is not None:  # a replay must make the same calls
+            return
+        now = asyncio.get_running_loop().time
+        async with self._asking:
+            if now() > self._checked_at + SIZE_KEPT_S:
+                try:
+                    await self._fetch(timeout=SIZE_CHECK_S)
+                except Unavailable, AgentNotFound:
+                    if self._checked_at == -math.inf:  # the size is known to be wrong
+                        raise
+                    self._checked_at = now()  # the members answer without their keeper
+
+    async def _fetch(self, **options: Any) -> None:
+        asked_at = asyncio.get_running_loop().time()
+        names = await self.keeper.options(**options).children()
+        if len(names) != self._size:
+            self._checked_at = -math.inf
+            raise UsageError(
+                f"the pool {self.keeper.name!r} has {len(names)} members, not {self._size}: pass "
+                f'size={len(names)}, or resize it with agents.start(..., on_conflict="replace")'
+            )
+        self._checked_at = asked_at
+        self._names = deque(names)
+        self._names.rotate(random.randrange(len(names)))  # spread the first calls
 
     def in_order(self, key: str | None, *, strict: bool) -> list[str]:
         """Return the members in the order to try them.
@@ -68,8 +108,17 @@ class _Members:
 _MEMBERS: WeakValueDictionary[tuple[ProxyOf, str, Any, int], _Members] = WeakValueDictionary()
 
 
+def _is_refusal(error: Exception, member: str) -> bool:
+    """Return whether the member refused a call, and not whether one of its own calls failed."""
+    # A failed run sets no `RAISED_IN`, so the error must also name the member.
+    return vars(error).get(RAISED_IN) != member and repr(member) in str(error)
+
+
 class _Route:
     """A proxy that chooses a member for each call."""
+
+    _is_strict = False
+    """Whether a key has one member only."""
 
     def __init__(self, members: _Members, key: str | None, options: dict[str, Any]) -> None:
         self._members = members
@@ -95,17 +144,26 @@ class _Route:
         members = self._members
         named = self._options.get("request_id")
         key = named if self._key is None else self._key
+        is_strict = self._is_strict or named is not None
         await members.names()
-        for name in members.in_order(key, strict=named is not None):
+        if is_strict:
+            await members.check_size()
+        for name in members.in_order(key, strict=is_strict):
             try:
                 return await self._ask(name, method, args, kwargs)
             except (AgentNotFound, BreakerOpen, Overloaded, StartFailed) as error:
-                # A failed run sets no `RAISED_IN`, so the error must also name the member.
-                if vars(error).get(RAISED_IN) == name or repr(name) not in str(error):
-                    raise  # the method ran, and one of its own calls failed
-        await members.names(fresh=True)
-        name = members.in_order(key, strict=named is not None)[0]
-        return await self._ask(name, method, args, kwargs)
+                if not _is_refusal(error, name):
+                    raise
+        for wait_s in RESTART_WAITS_S:
+            await members.names(fresh=True)
+            name = members.in_order(key, strict=is_strict)[0]
+            try:
+                return await self._ask(name, method, args, kwargs)
+            except AgentNotFound as error:
+                if not (is_strict and wait_s and _is_refusal(error, name)):
+                    raise
+            await asyncio.sleep(wait_s)
+        raise AssertionError("the last attempt has no wait")
 
     async def _ask(self, name: str, method: str, args: Any, kwargs: Any) -> Any:
         proxy = self._members.proxy(name).options(**self._options)
@@ -115,6 +173,10 @@ class _Route:
             return await getattr(proxy, method)(*args, **kwargs)
         finally:
             load[name] -= 1
+
+
+class _OneMember(_Route):
+    _is_strict = True
 
 
 class _Everybody(_Route):
@@ -131,7 +193,11 @@ class Pool[A: Agent](Blueprint, Agent):
 
     Args:
         cls: The class of the members, or its kind.
-        size: The number of members, from 1 to 256.
+        size: The number of members, from 1 to 256. Calls raise `UsageError` if the running pool has
+            another size.
+        move_keys: Whether a start with `on_conflict="replace"` may resize a pool whose members have
+            state. Some keys of `at` then move to members that lack their state. The remaining
+            members keep theirs, and that of removed members is deleted.
         **start: The options of `agents.start` for each member, except `owner` and `on_orphan`.
 
     Raises:
@@ -152,11 +218,14 @@ class Pool[A: Agent](Blueprint, Agent):
         ```
     """
 
-    def __init__(self, cls: type[A] | str, *, size: int, **start: Unpack[Start]) -> None:
+    def __init__(
+        self, cls: type[A] | str, *, size: int, move_keys: bool = False, **start: Unpack[Start]
+    ) -> None:
         if not is_int(size, 1, AGENTS_MAX):
             raise UsageError(f"size= must be an integer from 1 to {AGENTS_MAX}, not {size!r:.60}")
         self._member = Child(cls, **start)
         self._size = size
+        self._moves_keys = move_keys
         self._found: _Members | None = None
         self._name = ""
 
@@ -165,13 +234,15 @@ class Pool[A: Agent](Blueprint, Agent):
             "strategy": "one_for_one",
             "size": self._size,
             "member": self._member.words(kind_of),
+            **({MOVE_KEYS: True} if self._moves_keys else {}),
         }
 
     def handle(self, proxy_of: ProxyOf, keeper: Any) -> Self:
         pool = copy.copy(self)
         cls = self._member.what
         key = proxy_of, keeper.name, cls, self._size
-        pool._name, pool._found = key[1], _MEMBERS.setdefault(key, _Members(proxy_of, keeper, cls))
+        pool._name = keeper.name
+        pool._found = _MEMBERS.setdefault(key, _Members(proxy_of, keeper, cls, self._size))
         pool._found.keeper = keeper
         return pool
 
@@ -200,13 +271,26 @@ class Pool[A: Agent](Blueprint, Agent):
         return _Everybody(self._members, None, {})
 
     def at(self, key: str) -> A:
-        """Route calls by key: every host picks the same member, unless that member is overloaded.
+        """Route calls by key: every host picks the same member, however busy that member is.
 
         Args:
             key: The routing key, such as a user ID.
 
         Returns:
             A proxy for the key's member.
+        """
+        return cast(A, _OneMember(self._members, str(key), {}))
+
+    def prefer(self, key: str) -> A:
+        """Route calls like `at`, but to another member while the key's is overloaded or down.
+
+        This is consistent hashing with bounded loads. Use it for caches, and not for state.
+
+        Args:
+            key: The routing key, such as a URL.
+
+        Returns:
+            A proxy that prefers the key's member.
         """
         return cast(A, _Route(self._members, str(key), {}))
 

@@ -3,7 +3,7 @@
 A plan consists of plain values. They become the `args` of one built-in agent that carries it out.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from quorate.core.calls.public_api import PublicApi
@@ -11,9 +11,18 @@ from quorate.core.errors import UsageError
 from quorate.hosts.agents.model.classes import BUILT_IN, Classes
 
 START_S: Final = 60.0
+SIZE_KEPT_S: Final = 1.0
+"""How long a pool's calls by key rely on its size. A resize returns only after that time."""
 KindOf = Callable[[Any], str]
 ProxyOf = Callable[[Any, str, Any], Any]
 """Creates a proxy on a host or a client from (class, name, start options or None)."""
+
+
+def children_of(name: str, plan: Mapping[str, Any]) -> dict[str, list[Any]]:
+    """Return `[kind, options]` for each agent of a plan, by its full name and in start order."""
+    if "size" in plan:
+        return {f"{name}/{number}": plan["member"] for number in range(plan["size"])}
+    return {f"{name}/{key}": words for key, words in plan["children"]}
 
 
 class Blueprint(PublicApi):

@@ -1,9 +1,10 @@
 """`Supervisor`: an agent that restarts its child agents according to a strategy.
 
 Invariants: the supervisor owns its children and stores the incarnation of each, so the next check
-repairs an interrupted one, on any host. A death or a failed start is committed before the next
-start, which might crash this host. A running child that only lost its host is not restarted,
-because it fails over with its state.
+repairs an interrupted one, on any host. A death, a failure or a failed start is committed before
+the next start, which might crash this host. A running child that only lost its host is not
+restarted, because it fails over with its state. A restart never stops a child that has finished its
+start, and a supervisor that gives up never takes one with it, because a stop deletes state.
 """
 
 from collections.abc import Mapping
@@ -22,17 +23,21 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.group import Group
+from quorate.core.machine.agents.agent_commands import agent_update
 from quorate.core.overload_errors import is_plain_timeout
+from quorate.core.version import CALL_RULES_VERSION
 from quorate.hosts.agents.model import failed_starts
 from quorate.hosts.agents.model.classes import BUILT_IN
 from quorate.hosts.agents.model.crashes import has_survived
+from quorate.hosts.agents.model.failed_agents import REMEDY, last_pause
 from quorate.hosts.agents.model.hooks import shared
 from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.agents.model.names import check_name
 from quorate.hosts.agents.state.interrupted_starts import WAITING, has_begun
+from quorate.hosts.api import plan_changes
 from quorate.hosts.api.agent import Agent
 from quorate.hosts.api.agents import Start
-from quorate.hosts.api.start_plans import START_S, Blueprint, KindOf
+from quorate.hosts.api.start_plans import START_S, Blueprint, KindOf, children_of
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
@@ -48,6 +53,12 @@ NEXT_CHECK_S: Final = 0.02
 DUE_MARGIN_MS: Final = 5
 RETRY: Final = Retry(delay=0.2, delay_max=15)
 """The default backoff after failed starts."""
+POOL_RESTARTS_MAX: Final = 5
+"""The restarts in a row of a pool's member that stays failed."""
+PLAN: Final = "plan"
+"""The state key of the plan that has replaced the one in `args`."""
+IN_PLACE: Final = "in_place"
+"""The state key of the pending restarts in place: child -> `_InPlace`."""
 
 
 class Child:
@@ -87,8 +98,19 @@ class _Restart(NamedTuple):
     """Starts that lost their host. Other work may be the cause, so they are counted separately."""
 
 
+class _InPlace(NamedTuple):
+    """A child that is to be restarted with its life and state."""
+
+    epoch: int
+    """That of the instance to replace."""
+    due_ms: int = 0
+    failures: int = 0
+    """How often in a row it was marked as failed; 0 if it is only restarted with a sibling."""
+    is_given_up: bool = False
+
+
 class _GiveUp(Exception):
-    """Makes the supervisor stop, together with its children."""
+    """The restart budget is used up, or the error is permanent."""
 
 
 class Keeper(Agent):
@@ -103,11 +125,14 @@ class Keeper(Agent):
     _next_check: Timer | None = None
     _not_before_ms: Mapping[str, int] = {}
     """The due times of the last turn, which hold even if its commit has failed."""
+    _rules: Mapping[str, Any] = {}
+    """The plan, as the current turn has read it."""
+
+    async def _read_rules(self) -> Mapping[str, Any]:
+        return await self.state.get(PLAN, default=None) or self.args
 
     def _plan(self) -> dict[str, list[Any]]:
-        if "size" in self.args:
-            return {f"{self.name}/{n}": self.args["member"] for n in range(self.args["size"])}
-        return {f"{self.name}/{name}": words for name, words in self.args["children"]}
+        return children_of(self.name, self._rules)
 
     def _mine(self, name: str) -> AgentRecord | None:
         record = self._group.machine.agent(name)
@@ -123,9 +148,10 @@ class Keeper(Agent):
 
     async def on_start(self) -> None:
         """Start the children. If a host is lost, `_check_children` continues within the budget."""
+        self._rules = self.args
         lives: dict[str, int] = {}
         if not any(map(self._is_lost, self._plan())):
-            for name, error in (await self._start_missing(lives, {})).items():
+            for name, error in (await self._start_due(lives, {}, {})).items():
                 if self._is_lost(name) or failed_starts.failure_of(error).kind == "host_stopped":
                     continue
                 if self._was_not_run(name, error):
@@ -144,23 +170,76 @@ class Keeper(Agent):
     @shared
     async def children(self) -> list[str]:
         """Return the names of the children, in start order."""
-        return list(self._plan())
+        return list(children_of(self.name, await self._read_rules()))
+
+    async def redefine(self, plan: dict[str, Any], *, is_check: bool = False) -> bool:
+        """Adopt a new plan, and stop the children that it drops or changes.
+
+        Returns:
+            False if this agent must be replaced instead, which then loses nothing.
+
+        Raises:
+            UsageError: State would be lost. Nothing was changed.
+        """
+        self._rules = await self._read_rules()
+        old = self._plan()
+        new = children_of(self.name, plan)
+        if ("size" in plan) != ("size" in self._rules):
+            await plan_changes.check_replace(
+                self, old, "a pool and a supervisor replace each other"
+            )
+            return False
+        if plan == self._rules:
+            return True
+        if self._group.machine.command_version < CALL_RULES_VERSION:  # 0.5.0 reads only `args`
+            await plan_changes.check_replace(self, old, "the cluster's upgrade is not finished")
+            return False
+        ended, nested = await plan_changes.check(self, self._rules, plan)
+        if is_check:
+            return True
+        for name in nested:
+            await self.agents.get(name).options(timeout=START_S).redefine(new[name][1]["args"])
+        for name in reversed(ended):
+            if self._mine(name) is not None:
+                await self.agents.stop(name, "replaced", timeout=START_S)
+        for key in ("lives", IN_PLACE):
+            stored: dict[str, Any] = await self.state.get(key, default={})
+            await self.state.put(key, {name: stored[name] for name in stored if name not in ended})
+        await self.state.delete(WAITING)
+        await self.state.put(PLAN, plan)
+        self._not_before_ms = {}
+        return True
+
+    async def start_children(self) -> None:
+        """Start the children that a new plan has added. A failed start is retried later."""
+        await self._check_children()
+        for name, (kind, _) in self._plan().items():
+            if kind == BUILT_IN and self._mine(name) is not None:
+                with suppress(QuorateError):  # its own check starts them, or reports why not
+                    await self.agents.get(name).options(timeout=START_S).start_children()
 
     async def _check_children(self) -> None:
-        """Count deaths and lost starts. If there are none, start the children that are due."""
+        """Count what has gone wrong. If nothing has, make the starts and restarts that are due."""
+        if (own := self._group.machine.agent(self.name)) is None or own.status == "failed":
+            return None
+        self._rules = await self._read_rules()
         kept: dict[str, int] = await self.state.get("lives", default={})
         stored: dict[str, list[int]] = await self.state.get(WAITING, default={})
         lives = dict(kept)
         waiting = {name: from_fields(_Restart, one) for name, one in stored.items()}
         before = dict(waiting)
+        stored = await self.state.get(IN_PLACE, default={})
+        in_place = {name: from_fields(_InPlace, one) for name, one in stored.items()}
+        in_place_before = dict(in_place)
         try:
-            await self._count_deaths(lives, waiting)
+            await self._count_deaths(lives, waiting, in_place)
+            await self._count_failures(lives, in_place)
             await self._count_lost_starts(lives, waiting)
-            has_counted = lives != kept or waiting != before
+            has_counted = lives != kept or waiting != before or in_place != in_place_before
             if not has_counted:
-                await self._restart(lives, waiting)
+                await self._restart(lives, waiting, in_place)
         except _GiveUp as why:
-            return await self.stop(str(why))
+            return await self._give_up(str(why), own.epoch)
         self._not_before_ms = {
             name: max(waiting.get(name, _Restart()).due_ms, self._not_before_ms.get(name, 0))
             for name in self._plan()
@@ -168,6 +247,8 @@ class Keeper(Agent):
         }
         if lives != kept:
             await self.state.put("lives", lives)
+        if in_place != in_place_before:
+            await self.state.put(IN_PLACE, {name: list(one) for name, one in in_place.items()})
         if waiting != before:
             await self.state.put(WAITING, {name: list(one) for name, one in waiting.items()})
             now_ms = self._group.time.now_ms()
@@ -178,6 +259,19 @@ class Keeper(Agent):
             Context().run(self._check_soon)  # outside the turn, whose failure would undo it
         return None
 
+    async def _give_up(self, why: str, epoch: int) -> None:
+        """Stop, or become a failed agent if that would delete children. Either tells its parent."""
+        if not any(record and record.begun for record in map(self._mine, self._plan())):
+            return await self.stop(why)
+        await self.state.delete("restarts")  # a restart of this supervisor begins a new budget
+        await self.state.delete(WAITING)
+        self._report(f"the supervisor {self.name!r} is marked as failed, because it {why}")
+        await self._group.propose(agent_update(self.name, epoch, status="failed"), 1000, START_S)
+        return None
+
+    def _report(self, problem: str) -> None:
+        self._activation.host.context.on_problem(f"{problem}; {REMEDY}")
+
     def _check_soon(self) -> None:
         """Plan a check. The delay and the single timer prevent a busy loop of failing turns."""
         if self._next_check is not None:
@@ -186,27 +280,76 @@ class Keeper(Agent):
 
     def _is_alive(self, name: str, life: int) -> bool:
         record = self._mine(name)
-        return record is not None and record.life == life and record.status != "failed"
+        return record is not None and record.life == life
 
     def _due_ms(self, wait_s: float) -> int:
         return self._group.time.now_ms() + max(1, int(wait_s * 1000))
 
     def _backoff_s(self, failures: int) -> float:
-        _, first_s, max_s = self.args.get("retry") or (0, RETRY.delay, RETRY.delay_max)
+        _, first_s, max_s = self._rules.get("retry") or (0, RETRY.delay, RETRY.delay_max)
         return backoff_s(failures, first_s, max_s, self._group.rng.random())
 
-    async def _count_deaths(self, lives: dict[str, int], waiting: dict[str, _Restart]) -> None:
+    def _restart_due_ms(self, restarts: int) -> int:
+        return self._due_ms(self._backoff_s(restarts)) if "retry" in self._rules else 0
+
+    def _add_siblings(
+        self, name: str, lives: dict[str, int], in_place: dict[str, _InPlace]
+    ) -> None:
+        """Plan the restarts of the running children that the strategy restarts with `name`."""
+        strategy = self._rules["strategy"]
+        if strategy == "one_for_one":
+            return
+        names = list(self._plan())
+        for other in names[0 if strategy == "one_for_all" else names.index(name) :]:
+            record = self._mine(other) if other in lives else None
+            if record is not None and not in_place.get(other, _InPlace(0)).failures:
+                in_place[other] = _InPlace(record.epoch)
+
+    async def _count_deaths(
+        self, lives: dict[str, int], waiting: dict[str, _Restart], in_place: dict[str, _InPlace]
+    ) -> None:
         names = list(self._plan())
         dead = [name for name in names if name in lives and not self._is_alive(name, lives[name])]
         if not dead:
             return
-        restarts = await self._spend(f"{dead[0]} died")
-        if self.args["strategy"] != "one_for_one":
-            dead = names[0 if self.args["strategy"] == "one_for_all" else names.index(dead[0]) :]
-        due_ms = self._due_ms(self._backoff_s(restarts)) if "retry" in self.args else 0
+        due_ms = self._restart_due_ms(await self._spend(f"{dead[0]} died"))
         for name in dead:
-            if lives.pop(name, None) is not None and due_ms:
+            del lives[name]
+            in_place.pop(name, None)
+            if due_ms:
                 waiting[name] = _Restart(due_ms)
+        self._add_siblings(dead[0], lives, in_place)
+
+    async def _count_failures(self, lives: dict[str, int], in_place: dict[str, _InPlace]) -> None:
+        """Plan the restart of each child that is newly marked as failed, or leave it failed."""
+        restarts: int | None = None  # children that fail together count once, like deaths
+        for name in self._plan():
+            if name not in lives or (record := self._mine(name)) is None:
+                continue
+            last = in_place.get(name, _InPlace(0))
+            if last.is_given_up:
+                if record.status == "placed" and not last_pause(self._group, record):
+                    del in_place[name]  # a call or an operator has restarted it
+                continue
+            if record.status != "failed" or (last.failures and last.epoch == record.epoch):
+                continue
+            try:
+                if restarts is None:
+                    restarts = await self._spend(f"{name} failed")
+                if last.failures >= self._in_a_row_max():
+                    raise _GiveUp(f"gave up after {last.failures} restarts in a row")
+            except _GiveUp as why:
+                in_place[name] = last._replace(failures=last.failures + 1, is_given_up=True)
+                self._report(f"agent {name!r} stays failed, because {self.name!r} {why}")
+                continue
+            self._add_siblings(name, lives, in_place)
+            due_ms = self._restart_due_ms(restarts)
+            in_place[name] = _InPlace(record.epoch, due_ms, last.failures + 1)
+
+    def _in_a_row_max(self) -> int:
+        """Slow attempts or a long backoff may never fill the window, so this limits them too."""
+        most = POOL_RESTARTS_MAX if "size" in self._rules else self._rules["budget"][0]
+        return min(most, self._rules.get("retry", [most])[0])
 
     async def _count_lost_starts(self, lives: dict[str, int], waiting: dict[str, _Restart]) -> None:
         for name in self._plan():
@@ -216,10 +359,12 @@ class Keeper(Agent):
                 counted = await self._after_failure(name, failed_starts.host_lost(name), last)
                 waiting[name] = counted._replace(life=record.life)
 
-    async def _restart(self, lives: dict[str, int], waiting: dict[str, _Restart]) -> None:
+    async def _restart(
+        self, lives: dict[str, int], waiting: dict[str, _Restart], in_place: dict[str, _InPlace]
+    ) -> None:
         failed = partial(self._group.error_log.failed, is_pending=lambda: self._activation.alive)
         try:
-            errors = await self._start_missing(lives, waiting)
+            errors = await self._start_due(lives, waiting, in_place)
         except Unavailable as error:  # an old child could not be stopped
             return failed(f"the supervisor {self.name!r}", error)
         self._group.error_log.succeeded(f"the supervisor {self.name!r}")
@@ -244,7 +389,7 @@ class Keeper(Agent):
         why = str(error)
         record = self._mine(name)
         kind, wait_s = failed_starts.failure_of(error)
-        if "size" in self.args or self._was_not_run(name, error):  # a pool has no budget
+        if "size" in self._rules or self._was_not_run(name, error):  # a pool has no budget
             wait_s = wait_s or failed_starts.NOT_RUN_WAIT_S
         is_lost = kind == "host_lost"
         if is_lost and record and has_survived(self._group.machine, record.lease):
@@ -255,81 +400,112 @@ class Keeper(Agent):
             return last._replace(due_ms=self._due_ms(wait_s))
         if isinstance(error, UsageError) or kind == "permanent":
             raise _GiveUp(f"gave up at a permanent error: {why:.300}")
-        most = self.args["budget"][0]
         failures = last.failures + (not is_lost)
         losses = last.losses + is_lost
         await self._spend(why)
-        # Slow attempts or a long backoff may never fill the window.
-        if max(failures, losses) >= min(most, self.args.get("retry", [most])[0]):
+        if max(failures, losses) >= self._in_a_row_max():
             raise _GiveUp(f"gave up after {failures + losses} failed starts in a row: {why:.300}")
         life = 0 if record is None else record.life
         return _Restart(self._due_ms(self._backoff_s(failures + losses)), failures, life, losses)
 
     async def _spend(self, why: str) -> int:
         """Count a restart, and return the number of restarts in the window. Raises `_GiveUp`."""
-        if "size" in self.args:
+        if "size" in self._rules:
             return 0
         now = self._group.time.now_ms() / 1000
-        most, window_s = self.args["budget"]
+        most, window_s = self._rules["budget"]
         times = [at for at in await self.state.get("restarts", default=[]) if at > now - window_s]
         if len(times) >= most:
             raise _GiveUp(f"gave up after {most} restarts in {window_s:g} s: {why:.300}")
         await self.state.put("restarts", [*times, now])
         return len(times) + 1
 
-    async def _start_missing(
-        self, lives: dict[str, int], waiting: Mapping[str, _Restart]
+    async def _restart_in_place(self, name: str, restart: _InPlace) -> bool:
+        """Restart a child, and the tree below it. Returns whether the child is running again."""
+        if restart.is_given_up or restart.due_ms > self._group.time.now_ms():
+            return False
+        why = f"restarted by its supervisor {self.name!r}"
+        service = self.agents._service  # pyright: ignore[reportPrivateUsage]
+        try:
+            await service.restart_in_place(name, restart.epoch, why, CHECK_S)
+            record = self._mine(name)
+            if record is not None and record.kind == BUILT_IN and not restart.failures:
+                await self.agents.get(name).options(timeout=START_S).restart_children()
+        except QuorateError:  # its host retries the activation, or marks it as failed
+            return False
+        return True
+
+    async def restart_children(self) -> None:
+        """Restart all children in place, because this agent was restarted with a sibling."""
+        stored: dict[str, list[Any]] = await self.state.get(IN_PLACE, default={})
+        for name in await self.state.get("lives", default={}):
+            if (record := self._mine(name)) is not None:
+                stored.setdefault(name, list(_InPlace(record.epoch)))
+        await self.state.put(IN_PLACE, stored)
+        await self._check_children()
+
+    async def _start_due(
+        self, lives: dict[str, int], waiting: Mapping[str, _Restart], in_place: dict[str, _InPlace]
     ) -> dict[str, QuorateError]:
-        """Stop the remains of the missing children in reverse order, and start them in order.
+        """Start the missing children and make the restarts in place, in the order of the plan.
 
         Returns:
-            The errors, by child. The children that started are added to `lives`.
+            The errors of starts, by child. The children that started are added to `lives`, and
+            those that restarted are removed from `in_place`.
         """
         missing = {name: words for name, words in self._plan().items() if name not in lives}
         for name in reversed(missing):
-            if self._mine(name) is not None:
+            if (record := self._mine(name)) is not None and not record.begun:
                 await self.agents.stop(name, "restarted by its supervisor", timeout=START_S)
 
         async def start(name: str) -> None:
             kind = missing[name][0]
             options: dict[str, Any] = dict(missing[name][1])
-            if "size" in self.args:
+            if "size" in self._rules:
                 options["hints"] = {"spread": self.name, **(options.get("hints") or {})}
-            # a plan is untrusted: never import its classes
-            kind = await self.agents.given_now(kind)
-            await self.agents.start(kind, name, owner=self, timeout=START_S, **options)
+            if self._mine(name) is None:  # otherwise an interrupted check has started it
+                # a plan is untrusted: never import its classes
+                kind = await self.agents.given_now(kind)
+                await self.agents.start(kind, name, owner=self, timeout=START_S, **options)
             record = self._mine(name)
             lives[name] = 0 if record is None else record.life
             with suppress(Unavailable):  # then the periodic check notices its death
                 await self.monitor(name)
 
         errors: dict[str, QuorateError] = {}
-        for name in missing:
-            try:
+        for name in self._plan():
+            if name in missing:
                 due_ms = max(waiting.get(name, _Restart()).due_ms, self._not_before_ms.get(name, 0))
-                if due_ms <= self._group.time.now_ms():
-                    await start(name)
-            except QuorateError as error:
-                errors[name] = error
-            if name not in lives and self.args["strategy"] != "one_for_one":  # later ones need it
+                try:
+                    if due_ms <= self._group.time.now_ms():
+                        await start(name)
+                except QuorateError as error:
+                    errors[name] = error
+            elif name in in_place and await self._restart_in_place(name, in_place[name]):
+                del in_place[name]
+            is_up = name in lives and name not in in_place
+            if not is_up and self._rules["strategy"] != "one_for_one":  # later ones need it
                 break
         return errors
 
 
 class Supervisor(Blueprint, Agent):
-    """An agent that starts child agents and restarts them when they die, as in Erlang/OTP.
+    """An agent that starts child agents and restarts them when they fail or die, as in Erlang/OTP.
 
-    Pass a `Supervisor` to `agents.start`. See `docs/reference/supervision.md`.
+    Pass a `Supervisor` to `agents.start`. A child keeps its state unless it is stopped. See
+    `docs/reference/supervision.md`.
 
     Args:
         children: The children by key, in start order. They are named `name/key`.
         restarts_max: After this many restarts within `restart_window_s`, or this many consecutive
-            failed starts of one child, the supervisor stops, and its children with it.
+            failed starts of one child, the supervisor gives up.
         restart_window_s: Seconds for which a restart counts.
         strategy: Which children restart when one dies: only that child (`"one_for_one"`), all of
             them (`"one_for_all"`), or that child and the later ones (`"rest_for_one"`).
         retry: The backoff before restarts, and the maximum number of consecutive failed starts. By
             default a dead child restarts immediately, and only failed starts back off.
+        discard_state: Whether a start with `on_conflict="replace"` may delete the state of the
+            children that this definition drops or changes. By default it raises `UsageError`.
 
     Raises:
         UsageError: An argument is invalid.
@@ -357,6 +533,7 @@ class Supervisor(Blueprint, Agent):
         restart_window_s: float = 60,
         strategy: Literal["one_for_one", "one_for_all", "rest_for_one"] = "one_for_one",
         retry: Retry | int | None = None,
+        discard_state: bool = False,
     ) -> None:
         if strategy not in STRATEGIES:
             raise UsageError(f"strategy={strategy!r:.60}: use one of {', '.join(STRATEGIES)}")
@@ -375,6 +552,8 @@ class Supervisor(Blueprint, Agent):
             "strategy": strategy,
             "budget": [restarts_max, restart_window_s],
         }
+        if discard_state:
+            self._rules[plan_changes.DISCARD_STATE] = True
         if (retry := retry_of(retry)) is not None:
             if retry.on is not Exception:
                 raise UsageError("a supervisor restarts after any error: omit on= from its Retry")

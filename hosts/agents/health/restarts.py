@@ -141,6 +141,14 @@ class Restarts(TaskOwner):
             self._give_up(activation, why)
         self.deactivate(activation)
 
+    async def restart_now(self, activation: Activation, why: str) -> None:
+        """Restart an agent that has not failed itself, so that its own limit does not count it."""
+        name = activation.name
+        if name not in self._waiting and not self._stopped:
+            self._waiting[name] = (activation.epoch, why)
+            self.deactivate(activation)
+            await self._start_again(name, activation.epoch, 0.0, fresh=True)
+
     def _next_s(self, activation: Activation) -> float | None:
         """Count a restart and return its backoff, or None if the limit is reached."""
         cls = activation.cls.cls
@@ -238,15 +246,15 @@ class Restarts(TaskOwner):
         self._counts["given_up"] += 1
         name = activation.name
         epoch = activation.epoch
-        # A restart would skip an unfinished repair, and would evade a supervisor's policy.
+        # A restart would skip an unfinished repair.
         needs_repair = self._repairs.pop((name, activation.life), None)
         is_supervised = failed_starts.is_supervised(self._group.machine, activation.record)
-        if is_transient and not (needs_repair or is_supervised):
-            pause = next_pause(self._group, activation.record)
+        if is_transient and not needs_repair:
+            pause = next_pause(self._group, activation.record, is_supervised=is_supervised)
             outlook = "until a later call or due work restarts it"
         else:
             pause = end_pause(activation.life)
-            outlook = "and will not be restarted"
+            outlook = "until it is restarted" if is_supervised else "and will not be restarted"
         self.context.on_problem(f"agent {name!r} is marked as failed {outlook}: {why}")
         self.context.error_log.succeeded(_activating(name))
         self._record_failure(activation, why)

@@ -41,11 +41,17 @@ def still_failed(name: str) -> StartFailed:
     return StartFailed(f"agent {name!r} has failed, and has not restarted yet: see `describe`")
 
 
-def next_pause(group: Group, record: AgentRecord) -> commands.Command:
-    """Return the write that starts a pause, which is twice as long as the last one."""
+def next_pause(
+    group: Group, record: AgentRecord, *, is_supervised: bool = False
+) -> commands.Command:
+    """Return the write that starts a pause, which is twice as long as the last one.
+
+    A supervisor's child has the longest pause, so that its supervisor's policy comes first.
+    """
     row = last_pause(group, record)
     count = read_record(row.value).crashes + 1 if row else 1
-    end_ms = group.time.now_ms() + int(1000 * backoff_s(count, PAUSE_FIRST_S, PAUSE_MAX_S))
+    pause_s = PAUSE_MAX_S if is_supervised else backoff_s(count, PAUSE_FIRST_S, PAUSE_MAX_S)
+    end_ms = group.time.now_ms() + int(1000 * pause_s)
     pause = CrashRecord(record.name, record.life, end_ms, count)
     return commands.put_stamped(pause_key(record.life), pause.encode(), 0, CRASHES)
 

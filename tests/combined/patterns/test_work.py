@@ -36,7 +36,7 @@ async def test_a_pool_diverts_calls_from_an_overloaded_member(cluster, _):
     pool = await cluster.hosts["a"].agents.start(quorate.Pool(Part, size=4), "targets")
     primary = await pool.at("request-7").who()
     for calls, its_share in ((10, 10), (200, 63)):
-        routed = await asyncio.gather(*(pool.at("request-7").who(0.01) for _ in range(calls)))
+        routed = await asyncio.gather(*(pool.prefer("request-7").who(0.01) for _ in range(calls)))
         assert routed.count(primary) == its_share
 
 

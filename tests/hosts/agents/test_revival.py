@@ -133,9 +133,16 @@ async def test_an_agent_stays_failed_without_due_work_or_in_quarantine(error, af
         assert Database.handled == []
 
 
-async def test_pending_work_does_not_restart_a_supervised_agent(monkeypatch):
+async def test_pending_work_leaves_a_supervised_agent_to_its_supervisor_first(monkeypatch):
     monkeypatch.setattr("quorate.hosts.agents.model.failed_starts.is_supervised", lambda *_: True)
-    await test_an_agent_stays_failed_without_due_work_or_in_quarantine(None, 20)
+    async with one_on_b(Account) as (cluster, account):
+        await account.wake(20)
+        await fail(account)
+        Database.error = None
+        await pause(40)
+        assert cluster.hosts["a"].agents.look("one").status == "failed"
+        await pause(40)
+        assert len(Database.handled) == 1
 
 
 # --- callers --------------------------------------------------------------------------------------

@@ -144,7 +144,7 @@ NOT_READS = {
     "Limit": "take",
     "Members": "keep_voters readdress replace transfer",
     "Numbers": "next",
-    "Pool": "at",
+    "Pool": "at prefer",
     "Registry": "keep_registered unregister",
     "Runs": "get pause_schedule resume_schedule schedule set_retention",
     "Supervisor": "children",
