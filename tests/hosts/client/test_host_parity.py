@@ -82,7 +82,6 @@ async def topics(one: Client) -> None:
     assert (await anext(watch)).value == tea
     assert (await anext(topic.watch("tea.*", after=watch.cursor))).subject == "tea.2"
     assert ((await topic.info())["ttl"], await topic.forget("nobody")) == (9000, False)
-    assert await topic.discard(f"{0:016x}-{0:016x}") is False
     await one.store("items", type=Item, consistency="eventual").put("k", tea)
     assert await one.store("items", type=Item, consistency="eventual").get("k") == tea
 
@@ -387,6 +386,7 @@ async def call_topic(one: Client, record: Transcript) -> None:
     (letter,) = await record(topic, "dead_letters")
     for id_ in (letter.id, letter.id, "bad"):
         await record(topic, "retry", id_)
+        await record(topic, "discard", id_)
     await record(topic, "forget", "packers")
     for method in ("info", "purge", "delete", "info"):
         await record(topic, method)
