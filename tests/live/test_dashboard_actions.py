@@ -132,6 +132,17 @@ async def a_topic_can_be_emptied(reader, host):
     assert (info["messages"], info["groups"]) == (0, [])
 
 
+async def a_dead_letter_and_an_owed_undo_can_be_discarded(reader, host):
+    for place, where, notice in (
+        ("agents?letters=all", "#letters", "was discarded"),
+        ("runs?run=order", "#one", "The run order was deleted"),
+    ):
+        await reader.page.evaluate(f"location.hash = '#/{place}'")
+        await reader.presses(f"{where} button:text-is('Discard')", "")
+        await reader.sees("#outcome", notice)
+    assert not host.agents.dead_letters() and not await host.runs.list()
+
+
 async def lists_show_what_is_stored(reader, host):
     page = reader.page
     await host.kv.put("a   b\u202e", "c   d")
@@ -172,5 +183,6 @@ async def test_actions_do_what_was_confirmed_and_stored_failures_are_shown(tmp_p
         await failures_are_linked(one)
         await stale_actions_are_refused(one, two, host)
         await a_topic_can_be_emptied(one, host)
+        await a_dead_letter_and_an_owed_undo_can_be_discarded(one, host)
         await lists_show_what_is_stored(one, host)
         await tokens_get_their_buttons(one, two)
