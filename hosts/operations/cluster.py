@@ -12,9 +12,9 @@ from quorate.hosts.operations.fields import Empty, Object
 from quorate.hosts.operations.formatting import tables
 from quorate.hosts.operations.operation import Command, Operation, Transport
 lazy from quorate.core.values import codec
-lazy from quorate.hosts.api.health import overview_of
 lazy from quorate.hosts.node.datadir.backup_records import NAMESPACE, PAUSED_KEY
 lazy from quorate.hosts.node.health.collect import REACHABILITY
+lazy from quorate.hosts.node.health.overview import overview_of
 lazy from quorate.hosts.node.membership.client_redirect import ADMIN_NAMESPACE
 lazy from quorate.hosts.operations.stored_failures import stored_failures
 

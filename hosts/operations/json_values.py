@@ -208,3 +208,19 @@ def _finite(text: str) -> float:
 
 def _no_constant(name: str) -> Any:
     raise UsageError(f'{name} is not JSON: write {{"$float": "{float(name)}"}}')
+
+
+def check_lengths(text: bytes, limits: Mapping[str, int]) -> None:
+    """Raise `LimitExceeded` if a list in a JSON object is too long, without building its items."""
+    for name, most in limits.items():
+        with suppress(msgspec.DecodeError, RecursionError):  # the parser reports other faults
+            msgspec.json.decode(text, type=_with_longer_list(name, most))
+            raise LimitExceeded(f"{name!r} has too many items, {most} at most: split the request")
+
+
+@cache
+def _with_longer_list(name: str, most: int) -> type[msgspec.Struct]:
+    """Return a type that fits only if a field has more items. The decoder skips all else."""
+    items = [(f"item{at}", msgspec.Raw) for at in range(most + 1)]
+    longer = msgspec.defstruct("Longer", items, array_like=True)
+    return msgspec.defstruct("Body", [("items", longer)], rename={"items": name})

@@ -7,10 +7,8 @@ import asyncio
 import re
 import zlib
 from collections.abc import Mapping
-from contextlib import nullcontext, suppress
-from functools import cache
+from contextlib import nullcontext
 
-import msgspec
 from aiohttp import web
 
 from quorate.core.errors import LimitExceeded, UsageError
@@ -134,19 +132,3 @@ async def body(request: Request) -> bytes:
         return _unpacked(request.body, coding(request))
     except (web.RequestPayloadError, ConnectionError, zlib.error) as error:
         raise UsageError("the body is truncated, or does not match its Content-Encoding") from error
-
-
-def check_lengths(text: bytes, limits: Mapping[str, int]) -> None:
-    """Raise `LimitExceeded` if a list in a JSON object is too long, without building its items."""
-    for name, most in limits.items():
-        with suppress(msgspec.DecodeError, RecursionError):  # the parser reports other faults
-            msgspec.json.decode(text, type=_with_longer_list(name, most))
-            raise LimitExceeded(f"{name!r} has too many items, {most} at most: split the request")
-
-
-@cache
-def _with_longer_list(name: str, most: int) -> type[msgspec.Struct]:
-    """Return a type that fits only if a field has more items. The decoder skips all else."""
-    items = [(f"item{at}", msgspec.Raw) for at in range(most + 1)]
-    longer = msgspec.defstruct("Longer", items, array_like=True)
-    return msgspec.defstruct("Body", [("items", longer)], rename={"items": name})

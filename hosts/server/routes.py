@@ -11,7 +11,13 @@ from quorate.core.values.value_checks import JSON_TYPES
 from quorate.hosts.node.host import Host
 from quorate.hosts.operations.call import Call
 from quorate.hosts.operations.fields import RAW, Field, plain
-from quorate.hosts.operations.json_values import from_json, parse, parse_field, to_json
+from quorate.hosts.operations.json_values import (
+    check_lengths,
+    from_json,
+    parse,
+    parse_field,
+    to_json,
+)
 from quorate.hosts.operations.operation import PARAMETER, Operation
 from quorate.hosts.operations.schemas import schema_of
 from quorate.hosts.server import parsing
@@ -113,7 +119,7 @@ async def _from_body(http: Request, fields: dict[str, Field]) -> dict[str, Any]:
     text = await parsing.body(http)
     if len(text) > parsing.SMALL_BODY_BYTES:
         limits = {name: schema_of(field.type).get("maxItems") for name, field in fields.items()}
-        parsing.check_lengths(text, {name: most for name, most in limits.items() if most})
+        check_lengths(text, {name: most for name, most in limits.items() if most})
     parsed: Any = parse(text) if text else {}
     if not isinstance(parsed, dict):
         raise UsageError(f"the body must be a JSON object with {', '.join(fields)}")

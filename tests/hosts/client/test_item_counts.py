@@ -6,7 +6,6 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from uuid import UUID
 
-import msgspec
 import pytest
 
 from quorate.core.errors import LimitExceeded
@@ -15,7 +14,7 @@ from quorate.core.values.conversion import Conversion
 from quorate.core.values.item_counts import ITEMS_MAX, count_items
 from quorate.core.values.value_checks import VALUE_ITEMS_MAX
 from quorate.hosts.client import frames, values
-from quorate.hosts.server.parsing import check_lengths
+from quorate.hosts.operations.json_values import check_lengths
 
 pytestmark = pytest.mark.slow
 
@@ -36,7 +35,7 @@ def items_of(value):
 def test_the_count_is_exact(size):
     value = [[0] * size, SCALARS, {str(at): [] for at in range(size)}, *SCALARS]
     assert count_items(codec.dumps(value), "cbor", MANY) == items_of(value)
-    assert count_items(msgspec.msgpack.encode(value), "msgpack", MANY) == items_of(value)
+    assert count_items(values._encode(value), "msgpack", MANY) == items_of(value)
 
 
 def test_no_item_of_a_valid_value_counts_more_than_twice():
@@ -51,7 +50,7 @@ def cbor_lists(count):
 
 
 def tagged(parts):
-    return b"\xdc\0\1" + msgspec.msgpack.encode(parts)
+    return b"\xdc\0\1" + values._encode(parts)
 
 
 MSGPACK_LISTS = b"\xdd" + MANY.to_bytes(4) + b"\x90" * MANY

@@ -8,10 +8,11 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.agent_commands import Bindings
-from quorate.hosts.api.health import evaluate, overview_of
+from quorate.hosts.api.health import evaluate
 from quorate.hosts.api.partition_view import links_of
 from quorate.hosts.node.health import collect
 from quorate.hosts.node.health import report as census
+from quorate.hosts.node.health.overview import overview_of
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 

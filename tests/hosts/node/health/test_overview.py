@@ -3,7 +3,7 @@
 import asyncio
 
 import quorate
-from quorate.hosts.api.health import overview_of
+from quorate.hosts.node.health.overview import overview_of
 from tests.hosts.runs.hosts import one_on_b, pause
 
 
