@@ -26,7 +26,7 @@ class Worker(quorate.Agent):
         self.mood = "busy"
         self.state.local.put("draft", 1)
         await self.state.shared.put("seen", 2)
-        await self.state.persistent(wait_for=2).put("order", 3)
+        await self.state.persistent(consistency="eventual", wait_for=2).put("order", 3)
 
     async def layers(self):
         state = self.state
