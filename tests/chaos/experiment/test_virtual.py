@@ -90,6 +90,7 @@ def run(made: Experiment, **how: Any) -> RunResult:
     return run_virtual(made, folder=made.path.parent / "runs", **{"report": False, **how})
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("count", [1, 3, 5])
 def test_every_level_keeps_its_guarantee_under_generated_timelines(

@@ -54,6 +54,7 @@ def keys_back_after_a_partition(apart_s):
     return run_scenario(scenario())
 
 
+@pytest.mark.heavy_if(lambda apart_s: apart_s == 1)
 @pytest.mark.parametrize("apart_s", [1, 60])
 def test_a_later_delete_wins_however_long_the_partition_lasts(apart_s):
     assert keys_back_after_a_partition(apart_s) == []

@@ -55,6 +55,7 @@ def test_the_checks_pass_under_faults(subject: str) -> None:
     assert answered > 10 * len(KINDS)
 
 
+@pytest.mark.heavy_if(lambda seed: seed > 0)
 @pytest.mark.parametrize("seed", range(200 if SOAK else 3))
 def test_no_write_of_a_lost_lock_is_applied_when_disks_are_lost_too(seed: int) -> None:
     kinds = ("isolate", "halves", "kill", "pause", "wipe")
@@ -66,6 +67,7 @@ def test_no_write_of_a_lost_lock_is_applied_when_disks_are_lost_too(seed: int) -
     assert report.counts["writes"] > (0 if SOAK else 10)  # a few seeds are mostly outages
 
 
+@pytest.mark.heavy_if(lambda seed: seed > 0)
 @pytest.mark.parametrize("seed", range(200 if SOAK else 3))
 def test_shards_have_one_owner_under_every_fault(seed: int) -> None:
     options = draw(seed, ("shards",), all_kinds=True, per_s=1.0, hosts=(3, 5)[seed % 2])

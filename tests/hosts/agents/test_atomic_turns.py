@@ -292,6 +292,7 @@ async def change_everything(agent, _):
     await agent.stop()
 
 
+@pytest.mark.heavy_combinations
 @SIZES
 @pytest.mark.parametrize("failure", ["raises", "commit", "shared commit"])
 async def test_a_failed_turn_neither_stops_its_agent_nor_changes_its_timers(size, failure):
@@ -463,6 +464,7 @@ async def start_closer(agent, log):
     tasks.append(asyncio.create_task(close_tickets()))
 
 
+@pytest.mark.heavy_combinations
 @SIZES
 @pytest.mark.parametrize("cls", [Sender, SharingSender])
 async def test_no_message_of_a_task_passes_the_tells_of_a_turn_that_has_returned(size, cls):

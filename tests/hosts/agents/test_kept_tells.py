@@ -82,6 +82,7 @@ def links(cluster, source, target):
 # --- faults ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy_combinations
 @WITH_PEERS
 @pytest.mark.parametrize("fault", ["kill", "restart", "partition", "kill after a move"])
 async def test_the_tells_on_a_lost_host_become_dead_letters_that_can_be_retried(size, fault):
@@ -297,6 +298,7 @@ async def restart(cluster, host_id):
     await host.agents.ready(30)
 
 
+@pytest.mark.heavy_combinations
 @WITH_PEERS
 @pytest.mark.parametrize("routine", ["moves", "drain", "restarts", "restart of the only host"])
 async def test_routine_operation_makes_no_dead_letter_and_no_repeat(size, routine):

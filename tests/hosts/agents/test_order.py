@@ -343,6 +343,7 @@ async def test_no_tell_is_lost_when_its_sender_moves_twice_and_then_its_receiver
         assert handled == ["busy", 0]
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("size", [3, 5])
 @pytest.mark.parametrize("kind", KINDS[:3])
 @pytest.mark.parametrize("log_host", ["a", "b"])

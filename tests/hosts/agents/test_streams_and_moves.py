@@ -160,6 +160,7 @@ async def test_a_host_is_drained_while_its_agents_give_streams(timeout_s: int) -
             assert (error is None) == (len(pieces) == 20) == (timeout_s == 60)
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize("size", [3, 5])
 @pytest.mark.runner(run=run_scenario)
 async def test_a_stream_reaches_an_agent_that_has_just_moved_to_the_reader(size: int) -> None:

@@ -194,6 +194,7 @@ async def converse(node, protocol, seed, cls=None, play=lambda user, host: user.
             print(cls.__name__, *(f"{key}: {script}" for key, script in SCRIPTS.items()), sep="\n")
 
 
+@pytest.mark.heavy_if(lambda seed: seed == 2)
 @pytest.mark.heavy_combinations
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("protocol", ["vercel-ai", "ag-ui"])
