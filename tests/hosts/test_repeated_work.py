@@ -578,7 +578,7 @@ async def test_a_retried_body_reads_afresh_after_its_last_effect():
             await run
         await wallet.add("funds")
         await run.retry()
-        assert await run == [0, 1] and await wallet.read("audit") == 1
+        assert await run == (0, 1) and await wallet.read("audit") == 1
 
 
 async def listed(host, source):
@@ -647,7 +647,7 @@ async def test_a_retried_body_lists_afresh_and_no_listing_is_too_large(monkeypat
             await replay(host, body)
         await add_order(host, 0)
         await HERE["run"].retry()
-        assert await HERE["run"] == [[2, 4], 1]
+        assert await HERE["run"] == ([2, 4], 1)
 
 
 class Vault(Wallet):

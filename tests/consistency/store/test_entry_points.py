@@ -155,6 +155,8 @@ def test_a_value_round_trips_or_is_refused(harness: StoreCluster, door: str) -> 
     def scenario(value: Any) -> None:
         try:
             stored = codec.decode_value(codec.encode_value(value))
+            if door in ("lww_register", "mv_register", "or_set", "sequence"):
+                stored = codec.decode_value(codec.recode(stored))  # a CRDT has no tuples
         except UsageError:
             with pytest.raises(UsageError):
                 harness.run(DOORS[door](a, b, harness.name(), value))
@@ -219,4 +221,4 @@ def test_an_operation_that_is_sent_to_an_owner_fits_a_message(args: list[Any]) -
         {"type": "call", "args": ["s", "k", [1], ["op", "or_map", "update", sent]]}
     )
     _, _, _, call = codec.loads(message)["args"]
-    assert comparable(unpacked(call[3])) == comparable(codec.decode_value(codec.recode(args)))
+    assert comparable(unpacked(call[3])) == comparable(args)

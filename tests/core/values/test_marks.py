@@ -7,7 +7,7 @@ from decimal import Decimal
 from enum import Enum, Flag, IntEnum, StrEnum, auto
 from typing import Any, NamedTuple
 
-import cbor2
+import cbor2  # tidy-ok: a decoder that knows no marks
 import pydantic
 import pytest
 from hypothesis import given

@@ -266,4 +266,4 @@ async def test_a_run_that_began_before_the_switch_keeps_its_watches():
         await run.send("go")
         await pause(1)
         await host.kv.put("price", 5)
-        assert await run == [1, 5]
+        assert await run == (1, 5)

@@ -114,7 +114,8 @@ def catches_the_first_error(folder, monkeypatch, module):
     parts = error_parts(as_agent_error(ValueError("no funds")))
     parts[3]["classes"] = [f"{module}.Declined"]
     program = {}
-    exec(f"lazy from {module} import Declined\ndef declined(): return Declined", program)
+    source = f"lazy from {module} import Declined\ndef declined(): return Declined"
+    exec(source, program)  # tidy-ok: a lazy import must be at the top of a module
     assert module not in sys.modules
     error = error_of(parts)
     return isinstance(error, program["declined"]())

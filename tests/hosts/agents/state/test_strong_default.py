@@ -182,7 +182,7 @@ async def test_a_log_of_eventual_events_keeps_its_version_and_cursors():
     async with one_on_b(Tally) as (_, tally):
         eventual = tally.options(consistency="eventual")
         cursors = [await eventual.add("log") for _ in range(4)]
-        assert await tally.read(cursors[1]) == [2, cursors[3]]
+        assert await tally.read(cursors[1]) == (2, cursors[3])
         with pytest.raises(quorate.UsageError, match="no strong event 2"):
             await tally.read(2)
         assert await tally.read_from(2) == 4  # a stamp
