@@ -210,6 +210,7 @@ DECIDERS: tuple[str, ...] = (
     *(f"chaos/demo/{name}.py" for name in ("write_ledger", "level_checker", "agent_checker")),
     "chaos/process/json_lines.py",
     "hosts/api/health.py",
+    "hosts/node/health/overview.py",
     "hosts/settings/config.py",
     "hosts/api/partition_view.py",
     "hosts/node/partition/reconciliation.py",

@@ -88,7 +88,7 @@ def test_the_clusters_own_topic_keeps_dead_letters_up_to_a_size(monkeypatch, cap
 
 @pytest.mark.parametrize("bug", ["", "agents.reminders.stored_dead_letters.owner_of"])
 @pytest.mark.parametrize("is_stored", [True, False])
-def test_one_class_does_not_displace_the_dead_letters_of_another(monkeypatch, bug, is_stored):
+def test_one_class_does_not_fill_the_room_for_dead_letters_of_another(monkeypatch, bug, is_stored):
     monkeypatch.setattr(durable_message, "DEAD_BYTES_MAX", 55_000)
 
     async def scenario(host):
@@ -104,8 +104,10 @@ def test_one_class_does_not_displace_the_dead_letters_of_another(monkeypatch, bu
                     proxy.tell.refuse("x" * 10_000)
             await pause(120)
         targets = [letter.target for letter in host.agents.dead_letters()]
-        assert targets == ["account:1"] * 2 + ["page:1"] * 5
-        assert ["Page" in text for text in await deletions(host)] == [True]
+        assert targets == ["account:1"] * 2 + ["page:1"] * 9
+        assert not await deletions(host)
+        full = [one for one in (await host.health()).problems if one.kind == "dead_letters_full"]
+        assert ["Page" in problem.text for problem in full] == [True]
 
     bug = bug if is_stored or not bug else "agents.messaging.dead_letters.owner_of"
     with injected(monkeypatch, bug, lambda *_: "all"):
