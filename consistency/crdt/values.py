@@ -21,6 +21,7 @@ from quorate.core.values.codec import (
     show_value,
     without_details,
 )
+from quorate.core.values.typed import as_plain
 
 FIELD: Final = b"\xff"
 """Precedes the name of a map's field in a read. No encoded value starts with this byte."""
@@ -35,7 +36,7 @@ def element_bytes(value: object, bytes_max: int, what: str) -> bytes:
     """
     data = without_details(encode_value(value))
     if isinstance(value, dict | list | tuple):
-        data = recode(_ordered(cast("object", value)))
+        data = recode(_ordered(as_plain(cast("object", value))))
     if len(data) > bytes_max:
         raise LimitExceeded(f"{what} of {len(data)} bytes exceeds the limit of {bytes_max}")
     return data

@@ -14,6 +14,7 @@ from typing import Any, Final
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.structures.type_guards import is_dict, is_list_or_tuple
 from quorate.core.values import codec
+from quorate.core.values.marks import has_enum, with_enum_mark
 
 MergeFunction = Callable[[list[Any]], Any]
 
@@ -208,7 +209,8 @@ class Merger:
             is_checked = self._calls % CHECK_EVERY_CALLS == 1
             if is_checked and (broken := counterexample(self.merge, decoded)):
                 raise MergeFailed(f"the merge function {broken}")
-            return codec.encode_value(self.merge(decoded))
+            merged = codec.encode_value(self.merge(decoded))
+            return with_enum_mark(merged) if any(map(has_enum, values)) else merged
         except MergeFailed:
             self._failed += 1
             raise

@@ -8,7 +8,7 @@ from typing import Any
 from quorate.consistency.store.receipts import Entry, Receipt
 from quorate.consistency.store.store import Store
 from quorate.core.values import typed
-from quorate.core.values.stored_values import read_as
+from quorate.core.values.stored_values import read_as, read_key
 from quorate.core.values.typed.details import plain_value
 
 
@@ -43,7 +43,8 @@ class TypedStore(Store[Any]):
         if not entry.exists or entry.type != "register":
             return entry._replace(value=plain_value(entry.value))
         siblings = tuple(self._made(key, one) for one in entry.siblings)
-        return entry._replace(value=self._made(key, entry.value), siblings=siblings)
+        value = read_key(entry.value, self._kind, self._describe(key), self._what, key)
+        return entry._replace(value=value, siblings=siblings)
 
     async def siblings(self, key: str, **options: Any) -> list[Any]:
         return [self._made(key, one) for one in await super().siblings(key, **options)]

@@ -5,7 +5,7 @@ version, revision and lease 0, and the value None.
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import chain
 from typing import Any, NoReturn, cast
 from zlib import crc32
@@ -19,6 +19,7 @@ from quorate.core.machine.commands import Command, Operator, Target
 from quorate.core.machine.compares import is_orderable
 from quorate.core.machine.limits import TXN_RANGE_KEYS_MAX, VALUE_BYTES_MAX
 from quorate.core.values import codec
+from quorate.core.values.stored_values import unread_in_turn, with_unread
 from quorate.core.values.value_checks import check_text
 
 
@@ -215,10 +216,12 @@ class Put:
     encoded: bytes
     lease: int = 0
     ttl_ms: int = 0
+    value: object = field(default=None, compare=False, repr=False)
 
     def to_command(self, ns: str) -> Command:
         lease = (self.ttl_ms, 0) if self.ttl_ms else self.lease
-        return commands.put(self.key, self.encoded, lease, ns)
+        data = with_unread(self.encoded, self.value, unread_in_turn(ns, self.key))
+        return commands.put(self.key, data, lease, ns)
 
 
 @dataclass(frozen=True, slots=True)
@@ -294,7 +297,7 @@ def put(key: str, value: Any, *, ttl: float | None = None, lease: Leased | int =
     """
     held = lease_id(lease)
     data = codec.encode_value(value, marks_enums=True)
-    return Put(key, data, held, 0 if ttl is None else check_ttl(ttl, held))
+    return Put(key, data, held, 0 if ttl is None else check_ttl(ttl, held), value)
 
 
 def get(key: str) -> Get:

@@ -16,6 +16,7 @@ from quorate.core.machine.commands import (
 from quorate.core.machine.large_values import content_of, hash_reference, is_reference
 from quorate.core.machine.records import KvRecord
 from quorate.core.values import codec
+from quorate.core.version import CALL_RULES_VERSION
 
 _ABSENT = KvRecord("", b"", 0, 0, 0, 0)
 _NUMBERS = (int, float, Decimal)
@@ -51,6 +52,11 @@ def holds(
         hashes = in_txn and version >= HASH_COMPARE_VERSION
         if hashes and operator == "=" and is_reference(operand) and not is_reference(present):
             present = hash_reference(present)
+        if version >= CALL_RULES_VERSION and is_reference(present) != is_reference(operand):
+            # Marks can make a value large that is stored inline without them.
+            present, operand = (
+                v if is_reference(v) else hash_reference(v) for v in (present, operand)
+            )
         if is_reference(operand) and is_reference(present):
             present, operand = content_of(present), content_of(operand)
     elif target == "exists":

@@ -35,9 +35,17 @@ def encode_for_key(value: object, space: object, key: str) -> bytes:
     """
     data = codec.encode_value(value, marks_enums=True)
     turn = turn_variable.get()
-    if turn is None or not turn.unread_fields or turn.closed:
+    if turn is None or not turn.unread_fields:  # spares most writes two calls
         return data
-    return with_unread(data, value, turn.unread_fields.get((space, key)))
+    return with_unread(data, value, unread_in_turn(space, key))
+
+
+def unread_in_turn(space: object, key: str) -> UnreadFields | None:
+    """Return the fields that the current turn's typed read of a key has omitted."""
+    turn = turn_variable.get()
+    if turn is None or not turn.unread_fields or turn.closed:
+        return None
+    return turn.unread_fields.get((space, key))
 
 
 def with_unread(data: bytes, value: object, unread: UnreadFields | None) -> bytes:
@@ -73,7 +81,7 @@ def read_for_update(value: object, kind: Any, what: str) -> tuple[Any, UnreadFie
     """Like `read_as`, but also return the fields that the type has not read, if there are any."""
     if kind is None:
         return read_as(value, kind, what), None
-    _check_enums(value, kind, what)
+    check_enums(value, kind, what)
     return typed.read_for_update(value, kind, what)
 
 
@@ -83,11 +91,12 @@ def read_as(value: object, kind: Any, what: str) -> Any:
     Raises:
         WrongType: The value does not fit, or needs a type. The message starts with `what`.
     """
-    _check_enums(value, kind, what)
+    check_enums(value, kind, what)
     return plain_value(value) if kind is None else typed.read(value, kind, what)
 
 
-def _check_enums(value: object, kind: Any, what: str) -> None:
+def check_enums(value: object, kind: Any, what: str) -> None:
+    """Raise `WrongType` if a read as `kind`, a type or a `Hint`, would omit a value's enums."""
     is_marked = type(value) is DecodedValue and has_enum(value.data)
     if is_marked and (kind is None or typed.omits_enums(kind)):
         raise WrongType(

@@ -33,6 +33,7 @@ from quorate.core.errors import (
 )
 from quorate.core.structures.type_guards import is_int
 from quorate.core.values import typed
+from quorate.core.values.typed.serialize import with_lists
 from quorate.hosts.agents.model.durable import DurableOptions, durable, fitting_id, request_id
 from quorate.hosts.agents.model.hooks import options, shared
 from quorate.hosts.agents.model.turn import current_turn
@@ -256,9 +257,10 @@ class Chat(Agent):
         Raises:
             Unavailable: The chat cannot be reached.
         """
-        started = {name: getattr(self, name) for name in NAMES} | dict(self.args)
+        args = with_lists(args)
+        started = with_lists({name: getattr(self, name) for name in NAMES} | dict(self.args))
         unused = [key for key in args if key not in started or started[key] != args[key]]
-        changed = (await self._transcript.read()).settings
+        changed = with_lists((await self._transcript.read()).settings)
         return [key for key in unused if key not in changed or changed[key] != args[key]]
 
     # --- an answer --------------------------------------------------------------------------------

@@ -8,6 +8,7 @@ from quorate.core.calls.pagination import Page, ReadPage, cut
 from quorate.core.errors import UsageError
 from quorate.core.machine.agents import agent_rows
 from quorate.core.structures.type_guards import is_dict, is_list_or_tuple
+from quorate.core.values.typed.serialize import with_lists
 from quorate.hosts.agents.model.former_names import former_kinds_of, kind_of
 from quorate.hosts.agents.model.hooks import AgentHooks
 from quorate.hosts.agents.model.start_spec import encode_meta, meta_of
@@ -57,6 +58,8 @@ class AgentFilter(NamedTuple):
 
 
 def _has_meta(meta: Any, wanted: Any) -> bool:
+    meta = with_lists(meta)
+    wanted = with_lists(wanted)
     if is_dict(meta) and is_dict(wanted):
         return wanted.items() <= meta.items()
     return meta == wanted

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from quorate.core.errors import AgentNotFound, StartFailed, UsageError
+from quorate.core.values.typed.serialize import with_lists
 from quorate.hosts.agents.model.classes import BUILT_IN
 from quorate.hosts.agents.state.keys import NAMESPACE, Keys, scope_of
 from quorate.hosts.api.agent import Agent
@@ -23,6 +24,8 @@ async def check(
     Returns:
         The children to stop, and the nested pools and supervisors to redefine.
     """
+    old_plan = with_lists(dict(old_plan))
+    new_plan = with_lists(dict(new_plan))
     old = children_of(keeper.name, old_plan)
     new = children_of(keeper.name, new_plan)
     changed = [name for name in old if old[name] != new.get(name)]

@@ -26,8 +26,9 @@ from quorate.core.system.tasks import resolve, start_task
 from quorate.core.telemetry import tracing
 from quorate.core.telemetry.error_logging import Cause
 from quorate.core.values import typed
-from quorate.core.values.stored_values import read_as
-from quorate.core.values.typed.type_hints import call_signature, function_hints
+from quorate.core.values.stored_values import check_enums
+from quorate.core.values.typed.details import plain_value
+from quorate.core.values.typed.type_hints import Hint, call_signature, function_hints
 from quorate.hosts.agents.model.durable import request_id
 from quorate.hosts.agents.model.retried_attempt import RetriedAttempt
 from quorate.hosts.queues import checks
@@ -84,15 +85,15 @@ class Stage:
         self.concurrency = checks.number("concurrency=", concurrency, WORKERS_MAX)
         self.retry = retry_of(retry)
         self._read: typed.Reader | None = None
+        self._hint: Hint | None = None
         with suppress(Exception):  # some callables have no signature or annotation
-            first = next(iter(call_signature(fn).parameters))
-            self._read = typed.reader(function_hints(fn)[first])
+            self._hint = function_hints(fn)[next(iter(call_signature(fn).parameters))]
+            self._read = typed.reader(self._hint)
 
     def read(self, value: Any) -> Any:
         """Convert a job's value to the type of the function's parameter."""
-        if self._read and self._read.converts:
-            return self._read.again(value)
-        return read_as(value, None, "the job")
+        check_enums(value, self._hint, "the job")
+        return self._read.again(value) if self._read and self._read.converts else plain_value(value)
 
     async def call(self, value: Any) -> Any:
         """Call the stage's function, in a thread if it is a plain function.

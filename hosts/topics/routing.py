@@ -156,7 +156,7 @@ class Router:
                 try:
                     check_name(name)
                     if not body:
-                        body = encode_call((vars(row.message()),), {}, method)
+                        body = _call_with(row, method)
                         self._routed.add(topic, len(body) + TELL_OVERHEAD_BYTES)
                 except UsageError as error:
                     self._give_up(row, f"{handler.kind}.{method}: {error}", error)
@@ -242,3 +242,10 @@ class Router:
                 except QuorateError as error:  # its messages eventually become dead letters
                     error_log.failed(what, error, is_pending=lambda: self._group.leads)
         self._background.within(CHECK_S, self._activate, name)
+
+
+def _call_with(row: Row, method: str) -> bytes:
+    """Encode a handler's call. The value keeps its stored bytes, which have its marks."""
+    fields = {name: part for name, part in vars(row.message()).items() if name != "value"}
+    ends_with_none = encode_call(({**fields, "value": None},), {}, method)
+    return ends_with_none[:-1] + row.value

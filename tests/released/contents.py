@@ -36,9 +36,9 @@ class Cart(Agent):
 
     async def everything(self) -> list[Any]:
         found: list[Any] = [self.name, self.life, dict(self.args), self.meta]
-        found += [(key, await self.state.get(key)) for key in sorted(await self.state.keys())]
+        found += [[key, await self.state.get(key)] for key in sorted(await self.state.keys())]
         found.append(await self.state.pn_counter("touched").value())
-        return [*found, [tuple(one)[:4] for one in self.reminders()]]
+        return [*found, [list(one)[:4] for one in self.reminders()]]
 
 
 # --- writing --------------------------------------------------------------------------------------

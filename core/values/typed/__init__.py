@@ -171,7 +171,8 @@ def read[T](value: object, wanted: TypeForm[T], what: str) -> T:
 
 def omits_enums(wanted: Any) -> bool:
     """Return whether a type such as `dict` passes on plain forms, without asking for them."""
-    return wanted is not object and wanted is not Any and _reader_of_type(wanted).omits_enums
+    whole = wanted.evaluated().annotation if isinstance(wanted, Hint) else wanted
+    return whole is not object and whole is not Any and _reader_of_type(wanted).omits_enums
 
 
 def read_for_update(value: object, wanted: Any, what: str) -> tuple[Any, UnreadFields | None]:

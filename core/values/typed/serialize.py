@@ -115,14 +115,15 @@ def sorted_members(members: Any) -> list[Any]:
 
 def plain_repr(value: Any) -> str:
     """Return a string that equal values share, also if one has a list for the other's tuple."""
-    return repr(_with_lists(flatten(value, in_object=True)))
+    return repr(with_lists(flatten(value, in_object=True)))
 
 
-def _with_lists(plain: Any) -> Any:
+def with_lists(plain: Any) -> Any:
+    """Replace the tuples of a plain value by lists, as JSON and earlier releases store them."""
     kind = class_of(plain)
     if kind is dict:
-        return {key: _with_lists(part) for key, part in plain.items()}
-    return list(map(_with_lists, plain)) if kind is list or kind is tuple else plain
+        return {key: with_lists(part) for key, part in plain.items()}
+    return list(map(with_lists, plain)) if kind is list or kind is tuple else plain
 
 
 def _flatten_pydantic(value: object) -> object:

@@ -11,6 +11,7 @@ from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store.visible_state import REGISTER
 from quorate.core.errors import CorruptStorage, LimitExceeded
 from quorate.core.values import codec
+from quorate.core.values.typed.details import EncodedValue
 from quorate.hosts.agents.state.buffer import STRONG_WRITES_MAX
 from quorate.hosts.agents.state.internal_api import has_strong_value
 
@@ -183,10 +184,10 @@ class StateCopies:
         strong = 0
         for number, key in enumerate(keys):
             entry = await state.get_entry(key, level="local")
-            if entry.exists and entry.type == REGISTER:
+            if entry.type == REGISTER and (data := await state.read_hidden(key)) is not None:
                 is_strong = entry.version is not None and entry.version.actor == GROUP
                 strong += is_strong
-                rows.append(Row(key, is_strong, codec.encode_value(entry.value)))
+                rows.append(Row(key, is_strong, data))
             if number % AT_ONCE_KEYS == 0:
                 await asyncio.sleep(0)
         if len(keys) > KEYS_MAX or strong > STRONG_WRITES_MAX - SPARE_WRITES:
@@ -242,7 +243,7 @@ class StateCopies:
                 await state.delete(key, consistency=level)
                 removed += 1
         for number, row in enumerate(last.rows):
-            value: Any = codec.decode_value(row.value)
+            value = EncodedValue(row.value)
             await state.put(row.key, value, consistency="strong" if row.strong else "eventual")
             if number % AT_ONCE_KEYS == 0:
                 await asyncio.sleep(0)

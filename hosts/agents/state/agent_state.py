@@ -1,6 +1,8 @@
 """`self.state`: the private key-value store of an agent."""
 
+from collections import Counter
 from collections.abc import Awaitable, Callable
+from enum import Enum
 from functools import cached_property, partial
 from typing import Any, Final, TypeForm, Unpack, overload
 
@@ -24,7 +26,7 @@ from quorate.core.calls.background_calls import wait_for_earlier_turns
 from quorate.core.calls.caller import Resource, current_caller, read_value, recorded
 from quorate.core.calls.pagination import Pages, paged
 from quorate.core.calls.public_api import PublicApi
-from quorate.core.coordination.read_modify_write import applied
+from quorate.core.coordination.read_modify_write import modified
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
 from quorate.core.structures.type_guards import is_int
 from quorate.core.values import codec, typed
@@ -176,6 +178,7 @@ class AgentState(PublicApi, TypedKeys):
         key: str,
         fn: Callable[[Any], Any],
         *,
+        type: Any = None,
         default: Any = None,
         start_from: StartFrom | None = None,
         **options: Unpack[WriteOptions],
@@ -185,6 +188,7 @@ class AgentState(PublicApi, TypedKeys):
         Args:
             key: The key.
             fn: A plain (not async) function from the old value to the new value.
+            type: The type of the value, such as a dataclass. Stored fields that it lacks are kept.
             default: The old value to use if the key does not exist.
             start_from: By default, and with `"newest"`, `fn` gets the newest write of any level.
                 With `"strong"`, a strong update ignores the writes that are not strong.
@@ -198,7 +202,7 @@ class AgentState(PublicApi, TypedKeys):
             UsageError: The call is outside a turn or in a `@shared` method, or an argument is
                 invalid.
             LimitExceeded: The key, the value or the turn is too large.
-            WrongType: The key holds a CRDT.
+            WrongType: The key holds a CRDT, or its value does not match `type`.
             NoQuorum: The write is strong, and the host cannot reach a majority.
         """
         full = self._keys.full(key)
@@ -213,8 +217,9 @@ class AgentState(PublicApi, TypedKeys):
         level = "linearizable" if strong_only else read_level({}, requested.level, key, crdt=False)
         view = await self._reads.view(full, level, buffer, None, until)
         what = self._keys.what(full)
-        value = applied(fn, decoded(view.value, default, what), None, what)
-        data = codec.encode_value(value, marks_enums=True)
+        if type is None and isinstance(default, (Counter, Enum)):
+            decoded(view.value, default, what)  # it refuses the plain form of such a default
+        data = modified(fn, default, typed.check_type(type), what, view.value)
         if strong_only:
             self._reads.report_hidden(full, buffer, view.value, data)
         return buffer.put_any_size(full, data, requested)

@@ -31,7 +31,6 @@ class Request(asyncio.Future[StepRow]):
     """The context in which a step is executed."""
     reader: Callable[[Any], Any] | None = None
     """Converts its result. That of a step is a `Reader`."""
-    """Converts the plain result into its declared type."""
     is_checked = False
     """Whether the result of its step is known to fit the reader."""
     read_ahead: tuple[bytes, Any] | None = None

@@ -45,7 +45,12 @@ class Shop(quorate.Agent):
             await space.delete("cart")
         elif how == "unclear":
             cart.lines = [Line("milk"), Line("rice")]
-        if how != "read":
+        if how == "txn":
+            cart.items += 1
+            await space.txn(quorate.Then(quorate.put("cart", cart)))
+        elif how == "update":
+            await space.update("cart", lambda old: replace(old, items=2), type=Cart)
+        elif how != "read":
             await space.put("cart", cart)
 
 
@@ -55,7 +60,12 @@ async def test_a_put_keeps_the_fields_that_the_turn_has_not_read(where):
         Shop.host = cluster.hosts["a"]
         shop = cluster.hosts["a"].agents.get(Shop, "shop")
         known = {"items": 1, "lines": [{"id": "tea"}]}
-        for how in ("in place", "copy", "delete"):
+        for how in (
+            "in place",
+            "copy",
+            "delete",
+            *{"kv": ["txn"], "state": ["update"]}.get(where, ()),
+        ):
             await shop.put(where, STORED)
             await shop.change(where, how)
             assert await shop.get(where) == (known if how == "delete" else STORED | {"items": 2})

@@ -161,3 +161,7 @@ async def test_a_comparison_ignores_the_marks_of_small_and_large_values():
             await client.kv.put("key", plain, request_id=f"{len(padding)}")
             assert (await client.kv.get("key", type=object))[0] == (3, 7)
             await client.kv.cas("key", 0, expected=plain)
+        seats = [(3, 7)] * 110_000  # large only with its marks
+        await client.kv.put("key", seats)
+        await client.kv.cas("key", [[3, 7]] * len(seats), expected=[[3, 7]] * len(seats))
+        await client.kv.cas("key", 0, expected=seats)
