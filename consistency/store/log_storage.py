@@ -100,7 +100,9 @@ class StoreLogStorage(BaseLogStorage):
             return self.peek(key)  # the caller has awaited `wait_readable`
         try:
             with unrecorded():
-                return await self._store.get(key, level=level, session=session, timeout=timeout)
+                return await self._store.get(
+                    key, type=object, level=level, session=session, timeout=timeout
+                )
         except Unreadable as error:
             return decoded(error.data or None)
 

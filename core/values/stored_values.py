@@ -65,7 +65,7 @@ def forget_unread(space: object, key: str, *, is_prefix: bool = False) -> None:
 def read_key(value: object, kind: Any, what: str, space: object, key: str) -> Any:
     """Like `read_as`, for a key that the current turn may write afterwards."""
     turn = turn_variable.get()
-    if kind is None or turn is None or turn.closed:
+    if kind in (None, object) or turn is None or turn.closed:
         return read_as(value, kind, what)
     result, unread = read_for_update(value, kind, what)
     if turn.unread_fields:

@@ -88,6 +88,15 @@ async def test_the_annotation_of_a_job_handler_decides_on_an_enum_member(caplog)
         assert "holds an enum member" in caplog.text
 
 
+@pytest.mark.parametrize("level", ["strong", "eventual"])
+async def test_an_event_with_an_enum_member_is_read_in_its_plain_form(level):
+    async with VirtualCluster.local(1) as cluster:
+        log = cluster.hosts["a"].store("logs", consistency=level).events("bills")
+        for _ in range(2):
+            await log.append([(3, 7), Status.PAID], event_id="bill")
+        assert [event.value for event in await log.read()] == [[(3, 7), "paid"]]
+
+
 def test_a_merge_keeps_the_mark_of_an_enum_member():
     values = [
         codec.encode_value(value, marks_enums=True) for value in ({"a": Status.PAID}, {"b": 1})

@@ -139,7 +139,8 @@ class QuorateStore(BaseStore):
             return sorted(found, key=lambda row: row.value["updated_at"], reverse=True)[:end]
 
         async for record in self._keys.scan(_prefix(op.namespace_prefix)):
-            if all(_matches(record.value["value"].get(k), v) for k, v in conditions.items()):
+            fields = record.value["value"]
+            if all(_matches(_with_lists(fields.get(k)), v) for k, v in conditions.items()):
                 found.append(record)
                 if len(found) > 2 * end:
                     found = newest()
@@ -210,7 +211,7 @@ def _matches(found: Any, wanted: Any) -> bool:
 
 
 def _with_lists(value: Any) -> Any:
-    """Replace tuples with lists at any depth, as storing a value does."""
+    """Replace tuples with lists at any depth, so that a filter ignores the difference."""
     if isinstance(value, dict):
         return {name: _with_lists(item) for name, item in cast("dict[str, Any]", value).items()}
     return list(map(_with_lists, cast(Any, value))) if isinstance(value, list | tuple) else value

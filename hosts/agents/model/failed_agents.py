@@ -71,5 +71,6 @@ def check_pause_over(group: Group, record: AgentRecord) -> None:
     if (left_ms := read_record(row.value).at_ms - group.time.now_ms()) > 0:
         raise StartFailed(
             f"agent {record.name!r} is marked as failed, because its activation kept failing: see "
-            f"`describe`; a call in {left_ms / 1000:.1f} s or later restarts it with its state"
+            f"`agents.describe(name)` for the error; a call in {left_ms / 1000:.1f} s or later "
+            "restarts it with its state, and `agents.restart(name)` does so at once"
         )

@@ -7,6 +7,7 @@ from hypothesis import given, settings
 
 from quorate.core.errors import Unreadable, UsageError
 from quorate.core.values.codec import decode_value, encode_value
+from quorate.core.values.typed.serialize import with_lists
 from quorate.hosts.operations.json_values import encoded, from_json, parse, to_json
 from quorate.hosts.operations.kv import Found, Record
 from tests.core.values.any_value import VALUES, comparable
@@ -22,9 +23,10 @@ def test_every_value_survives_the_way_through_json(value: object) -> None:
     except UsageError:
         return
     back = from_json(parse(json.dumps(to_json(stored))))
-    assert comparable(back) == comparable(stored)
+    expected = comparable(with_lists(stored))  # JSON has no tuples
+    assert comparable(back) == expected
     page = parse(encoded(to_json(Found([Record("k", stored, 1, 2, 3)]))))
-    assert comparable(from_json(page["records"][0]["value"])) == comparable(stored)
+    assert comparable(from_json(page["records"][0]["value"])) == expected
 
 
 def test_a_response_is_one_spaced_line_and_a_bad_value_affects_only_its_record() -> None:
