@@ -3,7 +3,6 @@
 `Agents` checks arguments, and calls a host's `AgentService` or its counterpart on a client.
 """
 
-import asyncio
 import builtins
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -25,6 +24,7 @@ from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import (
     AgentNotFound,
+    StartFailed,
     UnknownClass,
     UsageError,
 )
@@ -47,7 +47,7 @@ from quorate.hosts.agents.ownership.owner_links import check_link
 from quorate.hosts.api.agent_service import AgentService, deadline_of
 from quorate.hosts.api.ignored_args import IgnoredArgsCheck
 from quorate.hosts.api.listing import AgentInfo, AgentPages, filter_of
-from quorate.hosts.api.start_plans import SIZE_KEPT_S, START_S, Blueprint
+from quorate.hosts.api.start_plans import START_S, Blueprint
 from quorate.hosts.queues.handler_runner import Stage
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.queue import Queue, QueueOptions, Work
@@ -328,9 +328,11 @@ class Agents(PublicApi):
                 return False
         except AgentNotFound:
             return True  # a replace could hit the agents of a concurrent start
-        await self.update_meta(name, meta, timeout=left_s())
-        await self.get(name).options(timeout=left_s()).start_children()
-        await asyncio.sleep(SIZE_KEPT_S)
+        try:
+            await self.update_meta(name, meta, timeout=left_s())
+            await self.get(name).options(timeout=left_s()).start_children()
+        except AgentNotFound as error:  # it has given up, and had no child left
+            raise StartFailed(f"agent {name!r} stopped before its children had started") from error
         return True
 
     async def spawn[A: AgentHooks](
@@ -884,7 +886,8 @@ class Agents(PublicApi):
 
         Returns:
             A dict with `keys` (the values by key), `statistics` and `more`. `more` is true if keys
-            were omitted because of `limit` or the size of the values.
+            were omitted because of `limit` or the size of the values. For a class with
+            `keep_state`, the dict also has that key.
 
         Raises:
             AgentNotFound: The agent does not exist.

@@ -18,6 +18,7 @@ from quorate.core.errors import (
     NotFound,
     QuorateError,
     Timeout,
+    Unavailable,
     UsageError,
 )
 from quorate.core.group.rpc import Reply
@@ -46,6 +47,7 @@ IS_STORED: Final = True
 """The last argument of `SETTINGS`. Without it, a host of 0.5.0 does not wait for the override."""
 GONE_TIMEOUT_S: Final = 5.0
 RESTART_WAIT_S: Final = 2.0
+UPDATE_RETRY_S: Final = 0.2
 MAILBOX_SHOWN_MESSAGES: Final = 100
 ASK_SHARE_RATIO: Final = 0.9
 LABELS_MAX: Final = 64
@@ -169,6 +171,8 @@ class AgentRpc(TaskOwner):
             found["keys"] = values
             found["more"] = len(names) > len(values)
             found["statistics"] = activation.state.statistics()
+            if agent.keep_state:
+                found["keep_state"] = True
 
         if (error := await activation.run_turn(read_state, label="inspect")) is not None:
             raise as_agent_error(error)
@@ -253,6 +257,29 @@ class AgentRpc(TaskOwner):
         """
         await self._group.read_point("linearizable", self._left_s(until))
         self.check_hosts()
+
+    async def update_hosts_of(self, names: list[str], until: float) -> None:
+        """Wait until no host can run these agents without the changes acknowledged so far.
+
+        A host that gets one of them later applies those changes first. Raises `Unavailable`.
+        """
+        directory = self.parts.directory
+
+        async def update(host: str, agents: list[AgentRecord]) -> None:
+            while any(map(directory.runs, agents)):
+                try:
+                    await self._ask(host, SETTINGS, [{}, self._left_ms(until)], until)
+                    return
+                except Unavailable:
+                    if self._left_s(until) <= UPDATE_RETRY_S:
+                        raise
+                    await asyncio.sleep(UPDATE_RETRY_S)
+
+        by_host: dict[str, list[AgentRecord]] = {}
+        for record in filter(None, map(directory.lookup, names)):
+            by_host.setdefault(record.host, []).append(record)
+        for host, agents in by_host.items():
+            await update(host, agents)
 
     async def hear_hosts(self, until: float) -> None:
         """Make every reachable host publish its newly registered classes, and then catch up."""

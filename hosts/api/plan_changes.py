@@ -2,18 +2,27 @@
 
 import asyncio
 from collections.abc import Iterable, Mapping
+from itertools import batched
 from typing import Any, Final
 
 from quorate.core.errors import AgentNotFound, StartFailed, UsageError
+from quorate.core.machine.agents.ownership import agent_owner
+from quorate.core.machine.machine import Machine
+from quorate.core.machine.write_batch import AGENT_MESSAGES, OPEN_RUNS
 from quorate.core.values.typed.serialize import with_lists
 from quorate.hosts.agents.model.classes import BUILT_IN
+from quorate.hosts.agents.model.durable_message import precedes_stop, waits
 from quorate.hosts.agents.state.keys import NAMESPACE, Keys, scope_of
 from quorate.hosts.api.agent import Agent
 from quorate.hosts.api.start_plans import START_S, children_of
+lazy from quorate.hosts.runs.rows import agent_and_id, open_run
 
 MOVE_KEYS: Final = "move_keys"
 DISCARD_STATE: Final = "discard_state"
 LOG_SEARCH_KEYS: Final = 100
+SLICE_RUNS: Final = 50
+INSPECTED_AGENTS_MAX: Final = 32
+"""How many agents are inspected at a time."""
 
 
 async def check(
@@ -40,24 +49,37 @@ async def check(
             advice = "pass discard_state=True to the Supervisor to delete it"
             await _refuse_state(keeper, ended, f"the new definition drops or changes it; {advice}")
     elif old_plan["member"] != new_plan["member"]:
-        await check_replace(keeper, old, "the class or the options of the members have changed")
-    elif len(old) != len(new) and not new_plan.get(MOVE_KEYS):
-        why = (
-            f"a resize from {len(old)} to {len(new)} members moves keys to members that lack their "
-            "state; pass move_keys=True to the Pool to accept that, and the remaining members keep "
-            "their state"
-        )
-        await _refuse_state(keeper, old, why)
+        why = "the class or the options of the members have changed"
+        await check_replace(keeper, old_plan, new_plan, why)
+    else:
+        await _check_resize(keeper, old_plan, new_plan)
     for name in nested:
         child = keeper.agents.get(name).options(timeout=START_S)
         await child.redefine(new[name][1]["args"], is_check=True)
     return ended, nested
 
 
-async def check_replace(keeper: Agent, children: Iterable[str], why: str) -> None:
-    """Raise `UsageError` if a change that stops all children would delete state."""
+async def check_replace(
+    keeper: Agent, old_plan: Mapping[str, Any], new_plan: Mapping[str, Any], why: str
+) -> None:
+    """Raise `UsageError` if a change that stops all children would delete state or move keys."""
     advice = f"to delete all its state, call agents.stop({keeper.name!r}) first"
+    children = children_of(keeper.name, old_plan)
     await _refuse_state(keeper, children, f"it would be deleted, because {why}; {advice}")
+    if "size" in old_plan and "size" in new_plan:
+        await _check_resize(keeper, old_plan, new_plan)
+
+
+async def _check_resize(
+    keeper: Agent, old_plan: Mapping[str, Any], new_plan: Mapping[str, Any]
+) -> None:
+    if old_plan["size"] != new_plan["size"] and not new_plan.get(MOVE_KEYS):
+        why = (
+            f"a resize from {old_plan['size']} to {new_plan['size']} members moves keys to members "
+            "that lack their state; pass move_keys=True to the Pool to accept that, and the "
+            "remaining members keep their state"
+        )
+        await _refuse_state(keeper, children_of(keeper.name, old_plan), why, counts_kept=True)
 
 
 def _differ_in_plan(old: list[Any], new: list[Any]) -> bool:
@@ -69,36 +91,85 @@ def _differ_in_plan(old: list[Any], new: list[Any]) -> bool:
     )
 
 
-async def _refuse_state(keeper: Agent, children: Iterable[str], why: str) -> None:
-    if name := await _first_with_state(keeper, children):
-        raise UsageError(f"{keeper.name!r} was not changed: agent {name!r} has state, and {why}")
+async def _refuse_state(
+    keeper: Agent, children: Iterable[str], why: str, *, counts_kept: bool = False
+) -> None:
+    """Raise `UsageError` if a child, or an agent that would stop with it, has state or work."""
+    machine = await _current_machine(keeper)
+    pending = _with_dependants(machine, children)
+    checked: set[str] = set()
+    while pending:
+        for names in batched(pending, INSPECTED_AGENTS_MAX, strict=False):
+            losses = await asyncio.gather(*(_loss_of(keeper, n, counts_kept) for n in names))
+            for name, loss in zip(names, losses, strict=True):
+                if loss:
+                    raise UsageError(
+                        f"{keeper.name!r} was not changed: agent {name!r} has {loss}, and {why}"
+                    )
+        checked.update(pending)
+        # A turn that was running may have started another agent.
+        pending = [name for name in _with_dependants(machine, checked) if name not in checked]
 
 
-async def _first_with_state(keeper: Agent, names: Iterable[str]) -> str:
-    return next(filter(None, await asyncio.gather(*(_with_state(keeper, n) for n in names))), "")
-
-
-async def _with_state(keeper: Agent, name: str) -> str:
-    """Return the name of this agent, or of one in the tree below it, that has state, or ""."""
+async def _current_machine(keeper: Agent) -> Machine:
     group = keeper._activation.group  # pyright: ignore[reportPrivateUsage]
-    await group.read_point("linearizable", START_S)
-    record = group.machine.agent(name)
-    if record is None or not record.begun:
+    return await group.read_point("linearizable", START_S)
+
+
+def _with_dependants(machine: Machine, names: Iterable[str]) -> list[str]:
+    """Return these agents, and those that their stop would stop: see `AgentDeaths`."""
+    stopped = sorted(names)
+    dead = set(map(agent_owner, stopped))
+    for name in stopped:
+        if (record := machine.agent(name)) is None:
+            continue
+        others = machine.linked_to(name)
+        for owned in filter(None, map(machine.agent, machine.owned_by(name))):
+            heirs = record.owners if owned.orphan == "adopt" else ()
+            if owned.orphan != "continue" and dead.issuperset(owned.owners + heirs):
+                others.append(owned.name)
+        for other in others:
+            if agent_owner(other) not in dead:
+                dead.add(agent_owner(other))
+                stopped.append(other)
+    return stopped
+
+
+async def _loss_of(keeper: Agent, name: str, counts_kept: bool) -> str:
+    """Return what a stop of this agent would lose, or ""."""
+    record = keeper._activation.group.machine.agent(name)  # pyright: ignore[reportPrivateUsage]
+    if record is None or record.kind == BUILT_IN:
         return ""
+    known = keeper.agents._classes.get(record.kind)  # pyright: ignore[reportPrivateUsage]
+    is_kept = known is not None and known.cls.keep_state
+    has_state = False
     try:
-        if record.kind == BUILT_IN:
-            children = await keeper.agents.get(name).options(timeout=START_S).children()
-            return await _first_with_state(keeper, children)
-        found = await keeper.agents.inspect(name, limit=1, timeout=START_S)
+        if record.begun:  # the turn of `inspect` follows the calls that were admitted
+            found = await keeper.agents.inspect(name, limit=1, timeout=START_S)
+            has_state = found["keys"] or found["more"] or found["statistics"]["local_bytes"]
+            is_kept = is_kept or "keep_state" in found
     except AgentNotFound:
         return ""
     except StartFailed:  # its state cannot be read, so it may have some
-        return name
-    if found["keys"] or found["more"] or found["statistics"]["local_bytes"] or record.reminders:
-        return name
-    for is_kept in (False, True):  # `inspect` does not list the keys of event logs
-        prefix = Keys(name, scope_of(name, record.life, kept=is_kept)).prefix
-        rows = group.machine.kv_range(prefix=prefix, ns=NAMESPACE, limit=LOG_SEARCH_KEYS)
-        if any("\0" in row.key for row in rows):
-            return name
+        has_state = True
+    machine = await _current_machine(keeper)
+    prefix = Keys(name, scope_of(name, record.life, kept=is_kept)).prefix
+    rows = machine.kv_range(prefix=prefix, ns=NAMESPACE, limit=LOG_SEARCH_KEYS)
+    has_events = any("\0" in row.key for row in rows)  # `inspect` does not list event logs
+    if (has_state or has_events) and (counts_kept or not is_kept):
+        return "state"
+    return await _unfinished_work(machine, name)
+
+
+async def _unfinished_work(machine: Machine, name: str) -> str:
+    if machine.reminders(name):
+        return "a reminder"
+    for listed in batched(machine.kv_rows(f"{name}*", OPEN_RUNS), SLICE_RUNS, strict=False):
+        # A run that has ended can still be listed.
+        if any(open_run(machine, agent_and_id(row.key)[1]) for row in listed):
+            return "an open run"
+        await asyncio.sleep(0)
+    messages = machine.kv_rows(f"{name}*", AGENT_MESSAGES)
+    if any(waits(row.value) and not precedes_stop(machine, row.key) for row in messages):
+        return "a pending message"
     return ""

@@ -3,7 +3,7 @@
 Calls go directly to the members. The agent under the pool's name only keeps them alive. A member's
 load is the number of this process's calls that it has not answered, so a slow or busy member gets
 fewer calls. A call moves to another member only if it certainly did not run, and never from
-`at(key)`.
+`at(key)`. Each call carries the handle's size, which the member checks: see `state/pool_size.py`.
 """
 
 import asyncio
@@ -14,25 +14,28 @@ from collections import Counter, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from functools import partial
 from hashlib import blake2b
+from itertools import count
 from typing import Any, Final, Self, Unpack, cast
 from weakref import WeakValueDictionary
 
-from quorate.core.calls.caller import read_refusal
+from quorate.core.calls.background_calls import BackgroundWork, call_context
+from quorate.core.calls.retry import backoff_s
 from quorate.core.errors import (
     AgentNotFound,
     BreakerOpen,
     Overloaded,
     StartFailed,
-    Unavailable,
     UsageError,
 )
-from quorate.core.overload_errors import RAISED_IN
+from quorate.core.overload_errors import RAISED_IN, OverloadTimeout
 from quorate.core.structures.type_guards import is_int
 from quorate.core.system.tasks import cancel_and_wait
+from quorate.hosts.agents.messaging.proxy import in_pool
+from quorate.hosts.agents.state.pool_size import IS_CHANGING, RETRY_AFTER_S, wrong_size
 from quorate.hosts.api.agent import Agent
 from quorate.hosts.api.agents import Start
 from quorate.hosts.api.plan_changes import MOVE_KEYS
-from quorate.hosts.api.start_plans import SIZE_KEPT_S, START_S, Blueprint, KindOf, ProxyOf
+from quorate.hosts.api.start_plans import START_S, Blueprint, KindOf, ProxyOf
 from quorate.hosts.api.supervisor import AGENTS_MAX, Child
 
 LOAD_RATIO: Final = 1.25
@@ -40,7 +43,7 @@ STICKY_CALLS: Final = 16
 """A key of `prefer` moves off its member when that member's pending calls reach both this
 number and `LOAD_RATIO` times the mean.
 """
-SIZE_CHECK_S: Final = 0.25
+CHANGE_WAIT_MAX_S: Final = 1.0
 RESTART_WAITS_S: Final = (0.05, 0.2, 0.75, 2.0, 0.0)
 """The waits of a call whose only member is missing, and is about to be restarted."""
 
@@ -49,12 +52,11 @@ class _Members:
     """The members of one pool and their load, shared by all its handles in this process."""
 
     def __init__(self, proxy_of: ProxyOf, keeper: Any, cls: Any, size: int) -> None:
-        self.proxy: Callable[[str], Any] = lambda name: proxy_of(cls, name, None)
+        self.proxy: Callable[[str], Any] = lambda name: in_pool(proxy_of(cls, name, None), size)
         self.keeper = keeper
         self._size = size
         self._names: deque[str] = deque()
         self._asking = asyncio.Lock()
-        self._checked_at = 0.0
         self.load: Counter[str] = Counter()
 
     async def names(self, *, fresh: bool = False) -> deque[str]:
@@ -62,33 +64,13 @@ class _Members:
         if fresh or not self._names:
             async with self._asking:
                 if fresh or not self._names:
-                    await self._fetch(timeout=START_S, retry=10)
+                    await self._fetch()
         return self._names
 
-    async def check_size(self) -> None:
-        """Raise `UsageError` if the pool was resized, so that a key has one member everywhere."""
-        if read_refusal("pool") is not None:  # a replay must make the same calls
-            return
-        now = asyncio.get_running_loop().time
-        async with self._asking:
-            if now() > self._checked_at + SIZE_KEPT_S:
-                try:
-                    await self._fetch(timeout=SIZE_CHECK_S)
-                except Unavailable, AgentNotFound:
-                    if self._checked_at == -math.inf:  # the size is known to be wrong
-                        raise
-                    self._checked_at = now()  # the members answer without their keeper
-
-    async def _fetch(self, **options: Any) -> None:
-        asked_at = asyncio.get_running_loop().time()
-        names = await self.keeper.options(**options).children()
+    async def _fetch(self) -> None:
+        names = await self.keeper.options(timeout=START_S, retry=10).children()
         if len(names) != self._size:
-            self._checked_at = -math.inf
-            raise UsageError(
-                f"the pool {self.keeper.name!r} has {len(names)} members, not {self._size}: pass "
-                f'size={len(names)}, or resize it with agents.start(..., on_conflict="replace")'
-            )
-        self._checked_at = asked_at
+            raise wrong_size(self.keeper.name, len(names), self._size)
         self._names = deque(names)
         self._names.rotate(random.randrange(len(names)))  # spread the first calls
 
@@ -146,13 +128,11 @@ class _Route:
         key = named if self._key is None else self._key
         is_strict = self._is_strict or named is not None
         await members.names()
-        if is_strict:
-            await members.check_size()
         for name in members.in_order(key, strict=is_strict):
             try:
                 return await self._ask(name, method, args, kwargs)
             except (AgentNotFound, BreakerOpen, Overloaded, StartFailed) as error:
-                if not _is_refusal(error, name):
+                if not _is_refusal(error, name) or IS_CHANGING in str(error):
                     raise
         for wait_s in RESTART_WAITS_S:
             await members.names(fresh=True)
@@ -166,6 +146,26 @@ class _Route:
         raise AssertionError("the last attempt has no wait")
 
     async def _ask(self, name: str, method: str, args: Any, kwargs: Any) -> Any:
+        """Call a member, and wait while its pool is being redefined."""
+        if isinstance(call_context.get(), BackgroundWork):  # it resends refused calls by itself
+            return await self._ask_once(name, method, args, kwargs)
+        now = asyncio.get_running_loop().time
+        until = now() + (self._options.get("timeout") or START_S)
+        route = self
+        refusals = count(1)
+        while True:
+            try:
+                return await route._ask_once(name, method, args, kwargs)
+            except OverloadTimeout as error:
+                wait_s = backoff_s(next(refusals), RETRY_AFTER_S, CHANGE_WAIT_MAX_S)
+                left_s = until - now() - wait_s
+                if IS_CHANGING not in str(error) or not _is_refusal(error, name) or left_s <= 0:
+                    raise
+            if self._options.get("timeout"):
+                route = self.options(timeout=left_s)
+            await asyncio.sleep(wait_s)
+
+    async def _ask_once(self, name: str, method: str, args: Any, kwargs: Any) -> Any:
         proxy = self._members.proxy(name).options(**self._options)
         load = self._members.load
         load[name] += 1

@@ -11,8 +11,6 @@ from quorate.core.errors import UsageError
 from quorate.hosts.agents.model.classes import BUILT_IN, Classes
 
 START_S: Final = 60.0
-SIZE_KEPT_S: Final = 1.0
-"""How long a pool's calls by key rely on its size. A resize returns only after that time."""
 KindOf = Callable[[Any], str]
 ProxyOf = Callable[[Any, str, Any], Any]
 """Creates a proxy on a host or a client from (class, name, start options or None)."""

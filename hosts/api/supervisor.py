@@ -24,6 +24,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.group import Group
 from quorate.core.machine.agents.agent_commands import agent_update
+from quorate.core.machine.results import raise_for
 from quorate.core.overload_errors import is_plain_timeout
 from quorate.core.version import CALL_RULES_VERSION
 from quorate.hosts.agents.model import failed_starts
@@ -33,6 +34,7 @@ from quorate.hosts.agents.model.failed_agents import REMEDY, last_pause
 from quorate.hosts.agents.model.hooks import shared
 from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.agents.model.names import check_name
+from quorate.hosts.agents.state import pool_size
 from quorate.hosts.agents.state.interrupted_starts import WAITING, has_begun
 from quorate.hosts.api import plan_changes
 from quorate.hosts.api.agent import Agent
@@ -149,7 +151,10 @@ class Keeper(Agent):
     async def on_start(self) -> None:
         """Start the children. If a host is lost, `_check_children` continues within the budget."""
         self._rules = self.args
-        lives: dict[str, int] = {}
+        await self._start_missing({})
+
+    async def _start_missing(self, lives: dict[str, int]) -> None:
+        """Start the children that are not in `lives`, and raise the error of a failed start."""
         if not any(map(self._is_lost, self._plan())):
             for name, error in (await self._start_due(lives, {}, {})).items():
                 if self._is_lost(name) or failed_starts.failure_of(error).kind == "host_stopped":
@@ -182,21 +187,52 @@ class Keeper(Agent):
             UsageError: State would be lost. Nothing was changed.
         """
         self._rules = await self._read_rules()
-        old = self._plan()
-        new = children_of(self.name, plan)
         if ("size" in plan) != ("size" in self._rules):
-            await plan_changes.check_replace(
-                self, old, "a pool and a supervisor replace each other"
-            )
+            why = "a pool and a supervisor replace each other"
+            await plan_changes.check_replace(self, self._rules, plan, why)
             return False
         if plan == self._rules:
             return True
         if self._group.machine.command_version < CALL_RULES_VERSION:  # 0.5.0 reads only `args`
-            await plan_changes.check_replace(self, old, "the cluster's upgrade is not finished")
+            why = "the cluster's upgrade is not finished"
+            await plan_changes.check_replace(self, self._rules, plan, why)
             return False
-        ended, nested = await plan_changes.check(self, self._rules, plan)
         if is_check:
+            await plan_changes.check(self, self._rules, plan)
             return True
+        try:
+            if "size" in plan:
+                await self._hold_calls()
+            await self._adopt(plan)
+        except QuorateError:
+            Context().run(self._check_soon)  # it records the old size again
+            raise
+        return True
+
+    async def _hold_calls(self) -> None:
+        """Have the members refuse the pool's calls, so that none writes after the state check.
+
+        This lasts until a later turn records the size of the plan that is then committed.
+        """
+        await self._record_size(pool_size.CHANGING)
+        service = self.agents._service  # pyright: ignore[reportPrivateUsage]
+        until = self._group.clock.monotonic() + START_S
+        await service.remote.update_hosts_of(list(self._plan()), until)
+
+    async def _record_size(self, size: int | None) -> None:
+        """Commit a pool's size at once, and not with the turn."""
+        machine = self._group.machine
+        own = machine.agent(self.name)
+        if own is None or size is None:
+            return
+        if size == pool_size.CHANGING or size != pool_size.recorded_size(machine, own):
+            command = pool_size.record_size(own, self._activation.epoch, size)
+            *_, result = await self._group.propose(command, 1000, START_S)
+            raise_for(result, f"the pool {self.name!r}")
+
+    async def _adopt(self, plan: dict[str, Any]) -> None:
+        ended, nested = await plan_changes.check(self, self._rules, plan)
+        new = children_of(self.name, plan)
         for name in nested:
             await self.agents.get(name).options(timeout=START_S).redefine(new[name][1]["args"])
         for name in reversed(ended):
@@ -208,21 +244,30 @@ class Keeper(Agent):
         await self.state.delete(WAITING)
         await self.state.put(PLAN, plan)
         self._not_before_ms = {}
-        return True
 
     async def start_children(self) -> None:
-        """Start the children that a new plan has added. A failed start is retried later."""
-        await self._check_children()
-        for name, (kind, _) in self._plan().items():
-            if kind == BUILT_IN and self._mine(name) is not None:
-                with suppress(QuorateError):  # its own check starts them, or reports why not
+        """Start the children that a new plan has added.
+
+        Raises:
+            StartFailed: A child did not start. The others keep running, and it is retried later.
+        """
+        self._rules = await self._read_rules()
+        await self._record_size(self._rules.get("size"))
+        self._not_before_ms = {}
+        try:
+            await self._start_missing(await self.state.get("lives", default={}))
+            for name, (kind, _) in self._plan().items():
+                if kind == BUILT_IN and (record := self._mine(name)) and record.begun:
                     await self.agents.get(name).options(timeout=START_S).start_children()
+        except QuorateError as error:
+            raise StartFailed(f"{self.name!r} has its new definition, but {error}") from error
 
     async def _check_children(self) -> None:
         """Count what has gone wrong. If nothing has, make the starts and restarts that are due."""
         if (own := self._group.machine.agent(self.name)) is None or own.status == "failed":
             return None
         self._rules = await self._read_rules()
+        await self._record_size(self._rules.get("size"))
         kept: dict[str, int] = await self.state.get("lives", default={})
         stored: dict[str, list[int]] = await self.state.get(WAITING, default={})
         lives = dict(kept)

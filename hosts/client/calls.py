@@ -56,6 +56,7 @@ from quorate.hosts.agents.model.generators import STREAM
 from quorate.hosts.agents.model.message import (
     MIN_VERSION,
     PATIENT,
+    POOL_SIZE,
     RECEIPT,
     TELL_KEPT_S,
     UNKNOWN_OUTCOME,
@@ -64,7 +65,7 @@ from quorate.hosts.agents.model.message import (
 )
 from quorate.hosts.agents.model.signatures import Signature, read_answer
 from quorate.hosts.client.connection import log
-from quorate.hosts.client.frames import PATIENT_OPTION, PassedTell
+from quorate.hosts.client.frames import PATIENT_OPTION, PassedTell, checks_pool_size
 from quorate.hosts.client.passed_tells import PassedTells
 from quorate.hosts.client.pending_call import PendingCall
 from quorate.hosts.client.start_options import StartOptions
@@ -213,6 +214,8 @@ class RemoteCalls:
         wait_s = travel.pop(WAIT_S, 0)
         if travel.pop(PATIENT, False):
             travel[PATIENT_OPTION] = int(1000 * min(max(0, wait_s), TIMEOUT_MAX_S))
+        if POOL_SIZE in travel and not checks_pool_size(self._link.host_release):
+            del travel[POOL_SIZE]
         if known.timeout_s:
             travel["method_s"] = known.timeout_s
         body = encode_call(args, kwargs, method)

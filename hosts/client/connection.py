@@ -115,6 +115,8 @@ class ClusterLink:
         loop_clock = cast(Clock, SimpleNamespace(monotonic=self.loop.time))
         self.deadlines = Deadlines(loop_clock, cast(Scheduler, self.loop))
         self.connection: Connection | None = None
+        self.host_release = ""
+        """The release of the host of the latest connection."""
         self.last_error = ""
         """Why there is no connection."""
         self.revision = 0
@@ -323,6 +325,7 @@ class ClusterLink:
 
     def _become_connected(self, connection: Connection) -> None:
         self.connection, self.last_error = connection, ""
+        self.host_release = connection.release
         if connection.is_new_group:
             self._change_group(connection)
         self.revision = max(self.revision, connection.revision)

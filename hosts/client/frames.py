@@ -142,6 +142,12 @@ def keeps_tells(release: str) -> bool:
     return _numbers(release) >= [0, 6]
 
 
+@lru_cache(maxsize=16)
+def checks_pool_size(release: str) -> bool:
+    """Return whether a host of this release accepts the option `POOL_SIZE`."""
+    return _numbers(release) >= [0, 6]
+
+
 def _numbers(release: str) -> list[int]:
     match = re.match(r"([0-9]{1,9})\.([0-9]{1,9})", release)
     return [int(number) for number in match.groups()] if match else []

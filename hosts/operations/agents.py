@@ -521,6 +521,7 @@ class KeptState(Struct):
     keys: Object
     more: bool
     statistics: Object
+    keep_state: bool | UnsetType = UNSET
 
 
 def _show_state(body: Any, args: object) -> str:

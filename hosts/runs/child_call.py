@@ -23,7 +23,7 @@ from quorate.hosts.agents.messaging.proxy_types import (
 )
 from quorate.hosts.agents.model.durable import PROBE, manner_of
 from quorate.hosts.agents.model.envelope import decode_call
-from quorate.hosts.agents.model.message import MIN_VERSION
+from quorate.hosts.agents.model.message import MIN_VERSION, POOL_SIZE
 from quorate.hosts.agents.model.names import check_durable
 from quorate.hosts.runs.call_scopes import BodyScope, StepScope, content_of, current_scope
 from quorate.hosts.runs.children import Child
@@ -127,7 +127,7 @@ class ChildCall(Invocation):
 
     def _needs_probe(self, scope: Scope) -> bool:
         """Return whether only the agent can tell that the method is durable, or the run's ID."""
-        if self._declared is not None:
+        if self._declared is not None and POOL_SIZE not in self._options:  # a turn checks the size
             agent_makes_ids = manner_of(self._declared.function).own_ids
             if not agent_makes_ids or "request_id" not in self._options:
                 return False

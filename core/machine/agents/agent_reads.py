@@ -3,7 +3,9 @@
 from collections.abc import Sequence
 
 from quorate.core.machine.agents.agent_rows import (
+    CHILD,
     DOWN,
+    LINK,
     REMINDER,
     WATCHER,
     AgentRows,
@@ -100,9 +102,20 @@ class AgentReads:
 
     def watchers_of(self, name: str) -> list[str]:
         """Return the names of the agents that monitor this one."""
+        return self._related(name, WATCHER, READ_RECORDS)
+
+    def owned_by(self, name: str) -> list[str]:
+        """Return the names of all agents that this one owns."""
+        return self._related(name, CHILD, None)
+
+    def linked_to(self, name: str) -> list[str]:
+        """Return the names of all agents that are linked to this one."""
+        return self._related(name, LINK, None)
+
+    def _related(self, name: str, tag: bytes, limit: int | None) -> list[str]:
         life = self._agent_rows.incarnation_of(name)
-        rows = self._agent_rows.rows(life, WATCHER, b"", READ_RECORDS) if life else ()
-        return [watcher.decode() for watcher, _ in rows]
+        rows = self._agent_rows.rows(life, tag, b"", limit) if life else ()
+        return [other.decode() for other, _ in rows]
 
     def reminders(self, name: str) -> list[Reminder]:
         """Return the agent's reminders, ordered by ID."""

@@ -39,6 +39,7 @@ from quorate.hosts.agents.model.message import (
     IS_REPEAT,
     MIN_VERSION,
     NO_ARGUMENTS,
+    POOL_SIZE,
     RETRY_ID,
     Message,
 )
@@ -52,6 +53,7 @@ from quorate.hosts.agents.model.turn import (
     Turn,
     current_turn,
 )
+from quorate.hosts.agents.state import pool_size
 from quorate.hosts.agents.state.deduplication import Answer, call_fingerprint
 from quorate.hosts.user_code.failures import as_agent_error
 
@@ -316,6 +318,9 @@ async def run_method(
                 first = await activation.state.once().find(retry_id, message, names, until)
             if first is not None:
                 return first.value
+        if POOL_SIZE in message.options:
+            size = message.options[POOL_SIZE]
+            pool_size.check_call(activation.group.machine, activation.name, size)
         # The start of a run checks the claims itself, because only it can recognise a repeat.
         if FENCE in message.options and not (method and method.durable):
             await check_claims(activation.group, borrowed_fence(), "local", COMMIT_TIMEOUT_S)

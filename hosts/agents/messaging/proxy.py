@@ -17,7 +17,7 @@ from quorate.hosts.agents.messaging.options import RESEND_REFUSALS, with_options
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.agents.messaging.run_protocols import RecordingCaller
 from quorate.hosts.agents.model.durable import PROXY_METHOD, manner_of
-from quorate.hosts.agents.model.message import DEGRADED
+from quorate.hosts.agents.model.message import DEGRADED, POOL_SIZE
 from quorate.hosts.agents.model.turn import current_turn
 lazy from quorate.core.calls.retry import Retry
 lazy from quorate.hosts.agents.messaging.ask_retry import AskHandle
@@ -301,6 +301,12 @@ def knows(proxy: AgentProxy, method: str) -> bool:
     """Return whether the proxy was created with a class that has this method."""
     cls = proxy._cls  # pyright: ignore[reportPrivateUsage]
     return cls is not None and method in cls.methods
+
+
+def in_pool(proxy: Any, size: int) -> AgentProxy:
+    """Return a copy whose calls a member refuses unless its pool has this size."""
+    options: dict[str, Any] = {**(proxy._options or {}), POOL_SIZE: size}
+    return AgentProxy(proxy._calls, proxy._name, options, proxy._cls)
 
 
 def without_start(proxy: Any) -> Any:

@@ -21,6 +21,8 @@ REDO: Final = "~redo"
 """The strong record of local updates that must not be lost: see `markers.py`."""
 STOP: Final = "~stop"
 """The strong record of a turn's `self.stop()`: see `stop_record.py`."""
+SIZE: Final = "~size"
+"""The strong record of a pool's size: see `pool_size.py`."""
 HIDDEN: Final = "~"
 COUNT_AGAIN_S: Final = 1.0
 SIZES_KEPT: Final = 4096

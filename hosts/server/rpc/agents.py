@@ -29,6 +29,7 @@ from quorate.hosts.agents.model.message import (
     MIN_VERSION,
     OWNER,
     PATIENT,
+    POOL_SIZE,
     RECEIPT,
     RETRY_ID,
     WAIT_S,
@@ -50,6 +51,7 @@ OPTIONS: Final = {
     },
     **dict.fromkeys(("timeout", "kept_s", "method_s"), CHECKS["timeout"]),
     **dict.fromkeys(("after", STREAM, GUARANTEED, FOLLOWS, IMPLICIT), CHECKS["after"]),
+    POOL_SIZE: CHECKS["after"],
     **dict.fromkeys((RESENT, RECEIPT, RETRY_ID), CHECKS["request_id"]),
     OWNER: str,
 }

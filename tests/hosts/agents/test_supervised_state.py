@@ -9,6 +9,7 @@ import quorate
 from quorate import Child, Pool, Supervisor, UsageError
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import Unsupported
+from quorate.hosts.agents.state import pool_size
 from quorate.hosts.api import plan_changes
 from quorate.hosts.api import pool as pools
 from quorate.hosts.api.agent_service import AgentService
@@ -51,12 +52,47 @@ class Ledger(quorate.Agent):
         return self.name
 
 
+class KeptLedger(Ledger):
+    keep_state = True
+
+
+class Worker(Ledger):
+    async def add_later(self, wait_s):
+        await pause(wait_s)
+        return await self.add(1)
+
+    async def idle(self, wait_s):
+        await pause(wait_s)
+
+    async def hire(self, on_orphan):
+        helper = await self.agents.start(Ledger, "helper", owner=self, on_orphan=on_orphan)
+        await helper.add(5)
+
+    async def notify(self, name):
+        self.agents.get(name).options(delivery="exactly_once").tell.refuse()
+        await self.state.put("sent", True, consistency="strong")
+
+    async def refuse(self):
+        raise ConnectionError("the database is down")
+
+    @quorate.durable
+    async def nap(self, wait_s):
+        await pause(wait_s)
+        return self.name
+
+    @quorate.durable
+    async def route(self, size, is_durable):
+        member = self.agents.get(Pool(Worker, size=size), "s").at("ann")
+        return await (member.nap(0) if is_durable else member.who())
+
+
 @asynccontextmanager
 async def started(plan, size=1, **settings):
     OUTAGES.clear()
     async with VirtualCluster.local(size, **FAST, **settings) as cluster:
         for host in cluster.hosts.values():
             host.agents.register(Ledger)
+            host.agents.register(Worker)
         agents = cluster.hosts["a"].agents
         handle = await agents.start(plan, "s")
         STARTS.clear()
@@ -195,6 +231,115 @@ async def test_a_resize_of_members_with_state_needs_consent():
         assert (await pool.all.add(), agents.count("s/")) == ([5], 1)
 
 
+async def test_no_write_slips_past_the_state_check_of_a_resize():
+    async with started(Pool(Worker, size=2), 3) as (cluster, agents, _):
+        pool = cluster.hosts["b"].agents.get(Pool(Worker, size=2), "s")
+        keys = {await pool.at(key).who(): key for key in "abcdefgh"}
+        busy = asyncio.ensure_future(pool.at(keys["s/0"]).idle(2))
+        resize = asyncio.ensure_future(redefine(agents, Pool(Worker, size=1)))
+        await pause(1)  # only "s/1" has been checked
+        with pytest.raises(UsageError, match="has 1 members, not 2"):
+            await pool.at(keys["s/1"]).add(5)
+        await asyncio.gather(busy, resize)
+
+
+async def test_a_refused_resize_only_delays_the_calls():
+    async with started(Pool(Worker, size=2)) as (_, agents, pool):
+        caller = await agents.start(Worker, "caller")
+        home = await caller.route(2, False)
+        first = asyncio.ensure_future(pool.at("ann").add_later(2))
+        await pause(0.1)
+        resize = asyncio.ensure_future(redefine(agents, Pool(Worker, size=3)))
+        await pause(0.5)
+        calls = pool.any.who(), caller.route(2, False), pool.at("ann").add(1)
+        assert (await asyncio.gather(*calls))[1:] == [home, 2]
+        with pytest.raises(UsageError, match="has state"):
+            await resize
+        assert await first == 1
+
+
+async def test_a_pool_takes_calls_again_after_an_interrupted_resize():
+    async with started(Pool(Worker, size=3), 3) as (cluster, agents, _):
+        keeper_host = agents.look("s").host
+        agents = cluster.hosts["c" if keeper_host != "c" else "b"].agents
+        pool = agents.get(Pool(Worker, size=3), "s")
+        names = await pool.all.who()
+        member = next(name for name in names if agents.look(name).host != keeper_host)
+        busy = asyncio.ensure_future(agents.get(member).options(timeout=9).idle(3))
+        resize = asyncio.ensure_future(redefine(agents, Pool(Worker, size=4)))
+        await pause(1)
+        await cluster.kill(keeper_host)
+        await asyncio.gather(busy, resize, return_exceptions=True)
+        await pause(5)
+        assert await pool.all.who() == names
+
+
+async def test_every_call_with_the_old_size_raises():
+    async with started(Pool(Worker, size=2)) as (_, agents, pool):
+        caller = await agents.start(Worker, "caller")
+        home = await pool.at("ann").who()
+        assert [await caller.route(2, kind) for kind in (False, True)] == [home, home]
+        await redefine(agents, Pool(Worker, size=3))
+        for call in (
+            pool.any.who,
+            pool.prefer("ann").who,
+            lambda: caller.route(2, False),
+            lambda: caller.route(2, True),
+        ):
+            with pytest.raises(UsageError, match="has 3 members, not 2"):
+                await call()
+
+
+@pytest.mark.parametrize("loss", ["state", "an open run", "a pending message"])
+async def test_a_child_with_dependants_or_work_is_not_dropped(loss):
+    async with started(Supervisor({"a": Worker})) as (_, agents, _):
+        child = agents.get(Worker, "s/a")
+        if loss == "state":
+            await child.hire("stop")
+        elif loss == "an open run":
+            with suppress(quorate.RunStarted):
+                await child.options(timeout=1).nap(100)
+        else:
+            await agents.get(Worker, "sender").notify("s/a")
+        with pytest.raises(UsageError, match=f"has {loss}, and"):
+            await redefine(agents, Supervisor({"b": Ledger}))
+
+
+@pytest.mark.parametrize("on_orphan", ["continue", "adopt"])
+async def test_finished_work_and_surviving_agents_do_not_block_a_definition(on_orphan):
+    async with started(Supervisor({"a": Worker})) as (_, agents, _):
+        await agents.get("s/a").hire(on_orphan)
+        await agents.get(Worker, "s/a").nap(0)
+        await redefine(agents, Supervisor({"b": Ledger}))
+        assert await agents.get("helper").add() == 5
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+async def test_a_new_child_that_cannot_start_is_reported(is_nested):
+    def plan(**children):
+        return Supervisor({"t": Supervisor(children)} if is_nested else children)
+
+    keys = ["t/a", "t/b"] if is_nested else ["a", "b"]
+    async with started(plan(a=Ledger)) as (_, agents, _):
+        await add(agents, keys[:1], 5)
+        OUTAGES["on_start"] = True
+        with pytest.raises(quorate.StartFailed, match="the database is down"):
+            await redefine(agents, plan(a=Ledger, b=Ledger))
+        OUTAGES.clear()
+        await pause(5)
+        assert await add(agents, keys) == [5, 0]
+
+
+async def test_kept_state_blocks_only_a_resize():
+    async with started(Pool(KeptLedger, size=2)) as (_, agents, pool):
+        await pool.all.add(5)
+        pool = await redefine(agents, Pool(KeptLedger, size=2, args={"x": 1}))
+        for number in (1, 2):
+            with pytest.raises(UsageError, match="move_keys"):
+                await redefine(agents, Pool(KeptLedger, size=3, args={"x": number}))
+        assert await pool.all.add() == [5, 5]
+
+
 async def test_an_event_log_is_state():
     async with started(Pool(Ledger, size=1)) as (_, agents, pool):
         await pool.any.record()
@@ -279,10 +424,11 @@ async def nothing(*_):
             test_a_child_that_cannot_start_does_not_delete_its_siblings,
             {},
         ),
-        ((plan_changes, "_with_state", nothing), test_an_event_log_is_state, {}),
+        ((plan_changes, "_loss_of", nothing), test_an_event_log_is_state, {}),
+        ((pool_size, "check_call", lambda *_: None), test_every_call_with_the_old_size_raises, {}),
         (
-            (pools._Members, "check_size", nothing),
-            test_a_resize_of_members_with_state_needs_consent,
+            (Keeper, "_hold_calls", nothing),
+            test_no_write_slips_past_the_state_check_of_a_resize,
             {},
         ),
         (
@@ -291,7 +437,14 @@ async def nothing(*_):
             {},
         ),
     ],
-    ids=["a restart stops", "giving up stops", "state is overlooked", "a stale size", "keys spill"],
+    ids=[
+        "a restart stops",
+        "giving up stops",
+        "state is overlooked",
+        "a stale size",
+        "calls race",
+        "keys spill",
+    ],
 )
 def test_an_injected_bug_is_detected(bug, test, arguments, monkeypatch):
     monkeypatch.setattr(*bug)

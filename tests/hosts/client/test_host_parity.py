@@ -67,9 +67,13 @@ async def jobs(one: Client) -> None:
     await asyncio.gather(working, return_exceptions=True)
     await one.agents.start(quorate.Supervisor({"shops": quorate.Pool(Shop, size=2)}), "all")
     assert len(await one.agents.list("all/shops/*")) == 2
+    pool = one.agents.get(quorate.Pool(Shop, size=2), "all/shops")
+    await pool.any.note()
     larger = quorate.Supervisor({"shops": quorate.Pool(Shop, size=3, move_keys=True)})
     await one.agents.start(larger, "all", on_conflict="replace")
     assert len(await one.agents.list("all/shops/*")) == 3
+    with pytest.raises(quorate.UsageError, match="has 3 members"):
+        await pool.any.note()
 
 
 async def topics(one: Client) -> None:
