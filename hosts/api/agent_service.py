@@ -34,7 +34,7 @@ from quorate.core.group.transport import GroupTransport
 from quorate.core.machine.commands import Policy
 from quorate.hosts.agents.directory.directory import PLACEMENT_WAIT_S, Location
 from quorate.hosts.agents.directory.history import AgentHistory
-from quorate.hosts.agents.messaging.dead_letters import DeadLetter, oldest_first
+from quorate.hosts.agents.messaging.dead_letters import DeadLetter, ListedLetter, oldest_first
 from quorate.hosts.agents.messaging.deferred_tells import (
     check_no_deferred_tell,
     wait_for_deferred_tell,
@@ -83,7 +83,7 @@ class AgentService:
         parts: AgentParts,
         *,
         calls: Calls,
-        read_letters: Callable[[str | None], builtins.list[DeadLetter | None]],
+        read_letters: Callable[[str | None], builtins.list[ListedLetter | None]],
         anonymous: AnonymousAgents,
         ownership: Ownership,
         placement: Placement,
@@ -129,7 +129,7 @@ class AgentService:
         return max(0.0, until - self._now())
 
     def dead_letters(self, name: str | None) -> builtins.list[DeadLetter]:
-        return oldest_first(self._read_letters(name), name)
+        return [*oldest_first(self._read_letters(name), name)]
 
     async def start(
         self,

@@ -937,9 +937,9 @@ class Agents(PublicApi):
     def dead_letters(self, name: str | None = None) -> builtins.list[DeadLetter]:
         """List dead letters: messages, reminders and notices that were not handled.
 
-        The list combines the dead letters in this host's memory with those that the Raft group
-        stores. `await letter.retry()` delivers one again, and `await letter.discard()` deletes it.
-        On a client, await this call: its list also has the letters in the memory of other hosts.
+        Every host and client lists the letters that the Raft group stores. Those of `at_most_once`
+        tells are only on the host that noticed them. `await letter.retry()` delivers one again, and
+        `await letter.discard()` deletes it. On a client, await this call.
 
         Args:
             name: Only list dead letters for this agent.

@@ -70,7 +70,7 @@ class RemoteAgentService:
         )
 
     async def dead_letters(self, name: str | None) -> builtins.list[DeadLetter]:
-        """List the dead letters of the group and of every host that answers."""
+        """List the dead letters of the group and the connected host."""
         link, letters = self._transport.link, builtins.list[DeadLetter]()
         rows = await link.read("agents.dead_letters", link.timeout_s, name)
         while rows and (

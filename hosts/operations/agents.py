@@ -559,7 +559,6 @@ class DeadLetter(Struct):
 class Mailbox(Activity):
     dead_letters: list[DeadLetter]
     more: bool
-    unanswered: Annotated[list[str], "The hosts whose own dead letters are missing"]
 
 
 async def _dead_letters(
@@ -567,10 +566,9 @@ async def _dead_letters(
 ) -> dict[str, Any]:
     parts = call.host.runtime.agents.parts
     limit = min(limit or PAGE_LETTERS, PAGE_LETTERS)
-    peers = await parts.peer_dead_letters.read(name, skip + limit + 1)
-    letters = (await parts.read_dead_letters(name, peers.letters))[::-1][skip:]
+    letters = (await parts.read_dead_letters(name))[::-1][skip:]
     rows = ({**one._asdict(), "id": one.handle, "retryable": bool(one.id)} for one in letters)
-    return _newest("dead_letters", rows, limit) | {"unanswered": peers.unanswered}
+    return _newest("dead_letters", rows, limit)
 
 
 @Operation(
@@ -677,7 +675,6 @@ async def reports(call: Call, request: Empty) -> dict[str, Any]:
 class DeadLetters(Struct):
     dead_letters: list[DeadLetter]
     more: bool
-    unanswered: Annotated[list[str], "The hosts whose own dead letters are missing"]
 
 
 class ListDeadLetters(Struct):
@@ -687,8 +684,7 @@ class ListDeadLetters(Struct):
 
 def _show_dead_letters(body: Any, args: object) -> str:
     older = "\n(older dead letters are omitted)" if body.get("more") else ""
-    silent = "".join(f"\n(host {host} did not list its own)" for host in body.get("unanswered", ()))
-    return tables.rows(body["dead_letters"], "no dead letters") + older + silent
+    return tables.rows(body["dead_letters"], "no dead letters") + older
 
 
 @Operation(
@@ -703,7 +699,7 @@ def _show_dead_letters(body: Any, args: object) -> str:
 async def dead_letters(call: Call, request: ListDeadLetters) -> dict[str, Any]:
     """List messages, reminders and notices that could not be handled.
 
-    These [dead letters](agents.md#dead-letters) are those of the Raft group and of all hosts.
+    These [dead letters](agents.md#dead-letters) are stored in the Raft group.
     `more` is true if older ones were omitted.
     """
     return await _dead_letters(call, None, request.skip, request.limit)

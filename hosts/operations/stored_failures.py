@@ -39,12 +39,11 @@ async def stored_failures(host: Host, timeout_s: float) -> dict[str, Any]:
             await asyncio.sleep(0)
     queues = await host.runtime.queues.figures()
     parts = host.runtime.agents.parts
-    of_peers = await parts.peer_dead_letters.read(None, 0)
     return {
         "runs": runs,
         "undos": undos,
         "undos_more": not are_all_examined,
         "queues": {name: queue["failed"] for name, queue in queues.items() if queue["failed"]},
         "topics": dict(topics),
-        "agents": len(await parts.read_dead_letters(None)) + of_peers.total,
+        "agents": len(await parts.read_dead_letters(None)),
     }

@@ -109,7 +109,9 @@ class Calls:
         self._counts = dict.fromkeys(("at_once", "moved", "late"), 0)
 
         self.breakers = Breakers()
-        self.kept = KeptTells(context, parts, self._tell_again)
+        self.kept = KeptTells(
+            context, parts, self.tell_again, lambda *tell: self.guaranteed.stored_form(*tell)
+        )
         self.router = MessageRouter(context, parts, stand_in=stand_in, kept=self.kept)
         self._pending = self.router.pending
         self.canceller = CallCanceller(context, parts, self._pending)
@@ -270,7 +272,7 @@ class Calls:
             self.own_loop.call_soon(partial(self._send_deferred, message))
         return message if message.keeper else None
 
-    def _tell_again(self, tell: UnhandledTell) -> None:
+    def tell_again(self, tell: UnhandledTell) -> None:
         """Send the tell of a dead letter. Raises `Overloaded`, `Stopped`."""
         if self._stopped is not None:
             raise self._stopped
@@ -580,6 +582,7 @@ class Calls:
         self._retries.stop()
         self.guaranteed.stop()
         self.kept.stop()
+        self._dead_letters.writer.stop()
         for message in list(self._pending.values()):
             message.fail(
                 OutcomeUnknown(f"{message.label}: the host stopped before it was answered")
@@ -593,6 +596,7 @@ class Calls:
         await self.router.wait_stopped()
         await self._retries.wait_stopped()
         await self.guaranteed.wait_stopped()
+        await self._dead_letters.writer.wait_stopped()
 
     def statistics(self) -> dict[str, object]:
         counts = totals(self._counts)

@@ -1,7 +1,7 @@
 """Dead letters: messages, reminders and notices that were not handled.
 
-This module has the list that a host keeps in memory. `reminders/stored_dead_letters.py` has the
-group's list.
+A host keeps a letter in memory until `dead_letter_writer.py` has stored it.
+`reminders/stored_dead_letters.py` has the group's list.
 
 Invariant: only a retry or a discard removes a dead letter, unless its tell was sent at most once. A
 class whose dead letters fill their limit gets no further tells instead.
@@ -9,7 +9,6 @@ class whose dead letters fill their limit gets no further tells instead.
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
-from functools import partial
 from hashlib import blake2b
 from itertools import chain
 from operator import attrgetter
@@ -20,10 +19,13 @@ from quorate.core.errors import NotFound, Overloaded, Refused, UsageError
 from quorate.core.group.group import Group
 from quorate.core.structures.dicts import drop_oldest
 from quorate.core.telemetry.error_logging import Cause
+from quorate.core.values.value_checks import writable
 from quorate.hosts.agents.activation.failed_turns import was_attempt
+from quorate.hosts.agents.messaging.dead_letter_writer import DeadLetterWriter, LetterRow
 from quorate.hosts.agents.model import durable_message
+from quorate.hosts.agents.model.durable_message import WHY_CHARS_MAX, DurableMessage, dead_key
 from quorate.hosts.agents.model.envelope import decode_call
-from quorate.hosts.agents.model.message import Message
+from quorate.hosts.agents.model.message import Message, Sender
 
 LOSSES_SHOWN_S: Final = 600.0
 """Lost tells are counted together and shown by health until none was lost for this long."""
@@ -89,7 +91,7 @@ class ListedLetter(DeadLetter):
     handle: str
     """Identifies it, even if it cannot be retried."""
     body: bytes | None
-    """Its encoded arguments. None if they were not kept, and empty if they were not fetched."""
+    """Its encoded arguments. None if they were not kept."""
     act: Callable[[Action], Awaitable[None]]
 
     @classmethod
@@ -113,11 +115,6 @@ class ListedLetter(DeadLetter):
         return "" if self.body is None else self.handle
 
     def _call(self) -> tuple[tuple[Any, ...], dict[str, Any]]:
-        if self.body == b"":
-            raise UsageError(
-                f"the arguments of dead letter {self.id} are too large to be listed here: read "
-                "them on the host that has sent the tell"
-            )
         return ((), {}) if self.body is None else decode_call(self.body)
 
     @property
@@ -144,6 +141,11 @@ def letter_id(unique: str) -> str:
     return blake2b(unique.encode(), digest_size=8).hexdigest()
 
 
+def no_longer_dead(target: str) -> Refused:
+    """Return the error for a letter that was already retried or discarded."""
+    return Refused(f"the message to agent {target!r} is no longer a dead letter")
+
+
 def find_letter(letters: Iterable[ListedLetter], id_: str) -> ListedLetter:
     """Return the letter with this ID. Raises `NotFound`."""
     for letter in letters:
@@ -159,20 +161,28 @@ def owner_of(group: Group, target: str, stored_kind: bytes | None = None) -> str
     return f"class {kind!r}" if kind else "agents that do not exist"
 
 
-def oldest_first[L: DeadLetter](letters: Iterable[L | None], name: str | None) -> list[L]:
-    """Sort the dead letters of one agent, or of all."""
-    wanted = (letter for letter in letters if letter and name in (None, letter.target))
-    return sorted(wanted, key=attrgetter("at"))
+def oldest_first(letters: Iterable[ListedLetter | None], name: str | None) -> list[ListedLetter]:
+    """Sort the dead letters of one agent, or of all. One that is being stored is listed once."""
+    wanted = {
+        letter.handle: letter for letter in letters if letter and name in (None, letter.target)
+    }
+    return sorted(wanted.values(), key=attrgetter("at"))
 
 
 class DeadLetters:
-    """The dead letters of a host. `total` counts all that it has had.
+    """The dead letters of a host that are not stored yet. `total` counts all that it has had.
 
-    Of the tells that were sent at most once, it has only the last `lost_max`.
+    Those of tells that were sent at most once are never stored, and it has the last `lost_max`.
+    `act_on_stored` retries or discards a stored letter by its `dead_key`.
     """
 
-    def __init__(self, lost_max: int, group: Group) -> None:
+    def __init__(
+        self, lost_max: int, group: Group, act_on_stored: Callable[[str, Action], Awaitable[None]]
+    ) -> None:
         self._group = group
+        self._act_on_stored = act_on_stored
+        self.writer = DeadLetterWriter(group)
+        self._process = ""
         self._kept: dict[str, ListedLetter] = {}
         """By handle, oldest first."""
         self._lost: dict[str, ListedLetter] = {}
@@ -196,9 +206,7 @@ class DeadLetters:
         """
         has_raised = isinstance(cause, BaseException) and was_attempt(cause)
         if message.keeper is None:
-            letter = self.report(target, message, why, cause)
-            self._list(self._lost, letter, None, None, lambda: None)
-            drop_oldest(self._lost, self._lost_max)
+            self._add_notice(self.report(target, message, why, cause))
         elif has_raised and not self._is_full(target, self.full_here):
             self.add_lost(target, message, why, cause)
         else:
@@ -206,7 +214,19 @@ class DeadLetters:
 
     def add_lost(self, target: str, message: Message, why: str, cause: Cause = "") -> None:
         """List a tell that cannot be retried."""
-        self.keep(self.report(target, message, why, cause), None, None)
+        host, name, epoch = message.sender or Sender(self._group.host_id)
+        stored = DurableMessage(self._group.time.now_ms(), host, name, epoch, message.method, b"")
+        self.keep(self.report(target, message, why, cause), stored, None)
+
+    def _add_notice(self, letter: DeadLetter) -> None:
+        async def discard(_: Action) -> None:
+            if self._lost.pop(handle, None) is None:
+                raise no_longer_dead(letter.target)
+
+        self.total += 1
+        handle = letter_id(f"{self._group.host_id} {self.total} {letter[:5]}")
+        self._lost[handle] = ListedLetter.of(letter, handle, None, discard)
+        drop_oldest(self._lost, self._lost_max)
 
     def _is_full(self, target: str, owners: set[str]) -> bool:
         return bool(owners) and owner_of(self._group, target) in owners
@@ -246,12 +266,52 @@ class DeadLetters:
         latest = f"{last.method} to agent {last.target!r}: {last.why}"
         return f"{count} lost or failed, most recently {latest}"
 
-    def keep(self, letter: DeadLetter, body: bytes | None, send: Callable[[], None] | None) -> str:
-        """Add a tell, and return its ID. `send` retries it, if its arguments were kept."""
+    def keep(
+        self, letter: DeadLetter, message: DurableMessage, send: Callable[[], None] | None
+    ) -> str:
+        """Add a tell, have it stored, and return its ID, which storing does not change.
+
+        Args:
+            letter: What the list shows.
+            message: The tell. Its body is empty if the arguments were not kept.
+            send: Retries the tell for as long as it is not stored.
+        """
+        message = message._replace(why=writable(letter.why[:WHY_CHARS_MAX]) or "unknown")
+        key = self._next_key(letter, message)
+        listed = dead_key(message, key)
+        handle = letter_id(f"{key} 1")
         owner = owner_of(self._group, letter.target)
-        size_bytes = durable_message.DEAD_OVERHEAD_BYTES + len(body or b"") + len(letter.why)
+        size_bytes = durable_message.DEAD_OVERHEAD_BYTES + len(message.body) + len(letter.why)
+
+        def remove() -> None:
+            del self._kept[handle]
+            self._count(owner, -size_bytes)
+
+        async def act(action: Action) -> None:
+            await self.writer.wait_settled(key)
+            if handle not in self._kept:
+                await self._act_on_stored(listed, action)
+                return
+            if action == "retry" and send is not None:
+                send()
+            self.writer.withdraw(key)
+            remove()
+
         self._count(owner, size_bytes)
-        return self._list(self._kept, letter, body, send, partial(self._count, owner, -size_bytes))
+        self._kept[handle] = ListedLetter.of(letter, handle, message.body or None, act)
+        record = self._group.machine.agent(letter.target)
+        self.writer.add(LetterRow(key, message, record.kind if record else "", remove))
+        return handle
+
+    def _next_key(self, letter: DeadLetter, message: DurableMessage) -> str:
+        """Return a new key. Each sender and priority has its own line, as in `key_of`."""
+        self.total += 1
+        self._process = self._process or f"{self._group.new_id():016x}"
+        is_clients = letter.sender == "client" and not message.sender
+        line = "client" if is_clients else f"host{letter_id(letter.sender)}"
+        priority = (message.options or {}).get("priority", "normal")
+        suffix = "" if priority == "normal" else f".{priority}"
+        return f"{letter.target}*{line}{suffix}*{self._process}{self.total:010x}"
 
     def _count(self, owner: str, size_bytes: int) -> None:
         self._sizes[owner] += size_bytes
@@ -260,30 +320,9 @@ class DeadLetters:
         else:
             self.full_here.discard(owner)
 
-    def _list(
-        self,
-        letters: dict[str, ListedLetter],
-        letter: DeadLetter,
-        body: bytes | None,
-        send: Callable[[], None] | None,
-        on_removed: Callable[[], None],
-    ) -> str:
-        async def act(action: Action) -> None:
-            if handle not in letters:
-                raise Refused(f"the message to agent {letter.target!r} is no longer a dead letter")
-            if action == "retry" and send is not None:
-                send()
-            del letters[handle]
-            on_removed()
-
-        self.total += 1
-        handle = letter_id(f"{self._group.host_id} {self.total} {letter[:5]}")
-        letters[handle] = ListedLetter.of(letter, handle, body, act)
-        return handle
-
     @property
-    def retryable_count(self) -> int:
-        return sum(letter.body is not None for letter in self._kept.values())
+    def unstored_count(self) -> int:
+        return len(self._kept)
 
     def oldest_s(self) -> float:
         """Return the age of the oldest dead letter that only a person removes, or 0."""

@@ -135,7 +135,7 @@ INLINE_BYTES_MAX: Final = 128 << 10
 """Larger arguments of a stored tell are a large value, which its row refers to."""
 STORED_OPTIONS: Final = ("priority", "request_id", CALLER)
 STORED_BYTES_MAX: Final = 512 << 10
-"""The largest arguments of a client's dead letter that the group keeps."""
+"""The largest arguments of a client's dead letter that is stored before the client's call ends."""
 UNCHECKED_BYTES: Final = 64 << 10
 """How much a host adds to a stored queue before it first measures that queue."""
 RECOUNT_PER_ROW_S: Final = 2e-5
@@ -206,7 +206,9 @@ class GuaranteedSender(TaskOwner):
         retry: Retry = options.get("retry") or RETRY
         sent = tracing.along({name: options[name] for name in SENT if name in options}) or {}
         if known.starts is not None:
-            sent[KNOWN] = ProxyTypeInfo(None, known.starts, kind=known.kind)
+            sent[KNOWN] = ProxyTypeInfo(
+                None, known.starts, kind=known.kind, stored_start=known.stored_start
+            )
         if is_once:
             made = f"{self._group.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)
@@ -435,7 +437,13 @@ class GuaranteedSender(TaskOwner):
         self._waiting -= 1
         self._waiting_bytes -= tell.size_bytes
         if error is not None:
-            id_ = self._keep_dead(tell, tell.sender or f"host {self._context.host_id}", str(error))
+            options = {**tell.options, "delivery": "at_least_once", "retry": tell.retry}
+            known = options.get(KNOWN, NO_TYPE_INFO)
+            stored = self.stored_form(
+                self.sender_of(tell.sender), tell.method, tell.body, options, known
+            )
+            stored = stored._replace(why=str(error), carried=options.get(tracing.CARRIED))
+            id_ = self._keep_dead(tell, tell.sender or f"host {self._context.host_id}", stored)
             text = f"tell {tell.method} to agent {tell.target!r} was dead-lettered as {id_}"
             self._group.failures.failed("messages", text, error)
 
@@ -462,16 +470,18 @@ class GuaranteedSender(TaskOwner):
         record = self._directory.peek(name) if name else None
         return Sender(self._context.host_id, name, 0 if record is None else record.epoch)
 
-    def _keep_dead(self, tell: PendingTell, who: str, why: str) -> str:
-        dead = DeadLetter(self._group.clock.wall(), tell.target, tell.method, "tell", who, why)
-        return self._dead_letters.keep(dead, tell.body, partial(self._put, tell))
+    def _keep_dead(self, tell: PendingTell, who: str, stored: DurableMessage) -> str:
+        dead = DeadLetter(
+            self._group.clock.wall(), tell.target, tell.method, "tell", who, stored.why
+        )
+        return self._dead_letters.keep(dead, stored, partial(self._put, tell))
 
     async def keep_for_client(
         self, target: str, durable: DurableMessage, id_: str, options: Named
     ) -> None:
         """Store a client's tell that ran out of attempts as a dead letter.
 
-        The group keeps it, unless it is too large for that or must keep the program's request ID.
+        One that is large or has the program's request ID is stored in the background.
 
         Args:
             target: The name of the agent.
@@ -491,7 +501,8 @@ class GuaranteedSender(TaskOwner):
                 durable.tries, delay=durable.delay_ms / 1000, delay_max=durable.delay_max_ms / 1000
             )
             tell = PendingTell("", target, durable.method, durable.body, options, retry)
-            self._keep_dead(tell, durable.sender, durable.why)
+            stored = {name: options[name] for name in STORED_OPTIONS if name in options}
+            self._keep_dead(tell, "client", durable._replace(sender="", options=stored or None))
             return
         priority = options.get("priority", "normal")  # each has its own line, as in `key_of`
         line = "client" if priority == "normal" else f"client.{priority}"
@@ -523,10 +534,9 @@ class GuaranteedSender(TaskOwner):
                 f"the host stopped with {self._waiting} unacknowledged tells, which may be lost "
                 f"(to agents such as {targets}); only a strong turn's tells outlive a host"
             )
-        if not self._stopped and (count := self._dead_letters.retryable_count):
+        if not self._stopped and (count := self._dead_letters.unstored_count):
             self._context.on_problem(
-                f"the host stopped with {count} dead letters that only it kept, which are lost; "
-                "retry such letters before you stop a host"
+                f"the host stopped with {count} dead letters that were not stored, and are lost"
             )
         super().stop()
 

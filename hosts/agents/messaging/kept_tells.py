@@ -17,10 +17,12 @@ from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, QuorateError
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.telemetry.error_logging import Cause
+from quorate.core.telemetry.tracing import CARRIED
 from quorate.core.version import CALL_RULES_VERSION
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
-from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo
+from quorate.hosts.agents.messaging.proxy_types import NO_TYPE_INFO, Named, ProxyTypeInfo
 from quorate.hosts.agents.model import envelope as wire
+from quorate.hosts.agents.model.durable_message import DurableMessage
 from quorate.hosts.agents.model.message import (
     BEHIND,
     HELD,
@@ -30,6 +32,7 @@ from quorate.hosts.agents.model.message import (
     UNKNOWN_OUTCOME,
     WAITING_BYTES_MAX,
     Message,
+    Sender,
 )
 
 if TYPE_CHECKING:
@@ -65,7 +68,11 @@ class KeptTells:
     """The plain tells of one host. It is their `TellObserver` while they are on this host."""
 
     def __init__(
-        self, context: AgentContext, parts: AgentParts, resend: Callable[[UnhandledTell], None]
+        self,
+        context: AgentContext,
+        parts: AgentParts,
+        resend: Callable[[UnhandledTell], None],
+        stored_form: Callable[[Sender, str, bytes, Named, ProxyTypeInfo], DurableMessage],
     ) -> None:
         self._context = context
         self._now = context.group.clock.monotonic
@@ -73,6 +80,7 @@ class KeptTells:
         self._directory = parts.directory
         self._dead_letters = parts.dead_letters
         self._resend = resend
+        self._stored_form = stored_form
         self.sent: dict[int, OutgoingMessage] = {}
         """The tells that are on other hosts, by number, in the order of sending."""
         self._sent_bytes = 0
@@ -195,7 +203,10 @@ class KeptTells:
             tell.sender.name, target, tell.method, body, options, tell.kept_type_info
         )
         letter = self._dead_letters.report(target, tell, why, cause)
-        self._dead_letters.keep(letter, body, partial(self._resend, again))
+        known = tell.kept_type_info or NO_TYPE_INFO
+        stored = self._stored_form(tell.sender, tell.method, body, options, known)
+        stored = stored._replace(carried=options.get(CARRIED))
+        self._dead_letters.keep(letter, stored, partial(self._resend, again))
         tell.fail(QuorateError(why))
 
     def stop(self) -> None:

@@ -74,6 +74,9 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.model.hooks import AgentHooks
 
 AT_ONCE_MS: Final = 0
+TIDY_ROWS: Final = 256
+TIDY_PAUSE_S: Final = 0.025
+"""The cleanup pauses after that many rows, because a missing agent can have many dead letters."""
 LINES_KNOWN_MAX: Final = 10_000
 WINDOW_TELLS_MAX: Final = 256
 """How many tells of a line are scheduled, and of all lines are in a mailbox, at once."""
@@ -109,8 +112,7 @@ class _Line:
 class DurableMessages(Deliveries):
     """Delivers the stored messages for one host's agents.
 
-    `start(name, DurableMessage.start)` starts an agent that does not exist. `full` receives the
-    classes whose stored dead letters fill their limit.
+    `start(name, DurableMessage.start)` starts an agent that does not exist.
     """
 
     what = "message"
@@ -122,7 +124,7 @@ class DurableMessages(Deliveries):
         this_host: DeliveryHost,
         directory: Directory,
         start: Callable[[str, bytes], Awaitable[object]],
-        full: set[str],
+        dead_letters: StoredDeadLetters,
     ) -> None:
         super().__init__(context, this_host)
         self._directory = directory
@@ -131,7 +133,8 @@ class DurableMessages(Deliveries):
         self._handling: dict[str, Turn] = {}
         """The key of a message whose method has returned -> its turn, until the commit ends."""
         self._tidying = False
-        self.dead_letters = StoredDeadLetters(context, full)
+        self._tidied_rows = 0
+        self.dead_letters = dead_letters
 
     def _binding(self, name: str) -> AgentRecord | None:
         return self._directory.lookup(name)
@@ -458,6 +461,9 @@ class DurableMessages(Deliveries):
         over: list[str] = []
         failure = ""
         for row in machine.kv_rows(prefix, AGENT_MESSAGES, step=PAGE_ROWS):
+            self._tidied_rows += 1
+            if not self._tidied_rows % TIDY_ROWS:
+                await asyncio.sleep(TIDY_PAUSE_S)
             message = read_message(row.value)
             is_pending = message is not None and not message.why
             is_late = is_pending and precedes_stop(machine, row.key)

@@ -5,7 +5,7 @@ Such a letter is the row of its message, marked in place, and a row in the index
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -20,8 +20,10 @@ from quorate.hosts.agents.messaging.dead_letters import (
     DeadLetter,
     ListedLetter,
     letter_id,
+    no_longer_dead,
     owner_of,
 )
+from quorate.hosts.agents.messaging.kept_tells import UnhandledTell
 from quorate.hosts.agents.model import durable_message
 from quorate.hosts.agents.model.durable_message import (
     DEAD,
@@ -32,6 +34,7 @@ from quorate.hosts.agents.model.durable_message import (
     read_message,
     target_of,
 )
+from quorate.hosts.agents.model.names import home_of
 from quorate.hosts.agents.model.transactions import deletion_of, same_version, transact
 from quorate.hosts.user_code.value_validation import loaded
 
@@ -57,9 +60,12 @@ async def delete_rows(context: AgentContext, keys: Sequence[str], namespace: str
 
 
 class StoredDeadLetters:
-    """Those dead letters, as one host sees them."""
+    """Those dead letters, as one host sees them. `resend` sends a plain tell."""
 
-    def __init__(self, context: AgentContext, full: set[str]) -> None:
+    def __init__(
+        self, context: AgentContext, full: set[str], resend: Callable[[UnhandledTell], None]
+    ) -> None:
+        self._resend = resend
         self._context = context
         self._full = full
         """The owners whose dead letters fill their limit. This object updates the set."""
@@ -149,7 +155,7 @@ class StoredDeadLetters:
         for row in self._group.machine.kv_rows("", DEAD):
             is_wanted = name in (None, target_of(row.key.partition("*")[2]))
             if letter := self._letter(row.key) if is_wanted else None:
-                self._listed[letter.id] = row.key
+                self._listed[letter.handle] = row.key
             yield letter
 
     def with_id(self, id_: str) -> list[ListedLetter]:
@@ -170,18 +176,27 @@ class StoredDeadLetters:
         key = record.key
         kind = hook_of(key, message) or "tell"
         sender = "client" if "*client" in line_of(key) else message.sender
+        if not sender and "*host" in line_of(key):
+            sender = f"host {message.host}"
         at = self._group.time.to_wall_ms(message.at_ms) / 1000
         letter = DeadLetter(at, target_of(key), message.method, kind, sender, message.why)
         # A periodic reminder rewrites its letter. Others get a new ID each time they fail.
         id_ = letter_id(key if kind == "reminder" else f"{key} {record.version}")
         body = loaded(self._group.machine, message.body)
-        return ListedLetter.of(letter, id_, body, partial(self._act, listed))
+        return ListedLetter.of(letter, id_, body or None, partial(self.act, listed))
 
-    async def _act(self, listed: str, action: Action) -> None:
+    async def act(self, listed: str, action: Action) -> None:
+        """Retry or discard the letter that a key of `DEAD` lists."""
         key = listed.partition("*")[2]
         if not (dead := self._read_dead(listed)):
-            raise Refused(f"the message to agent {target_of(key)!r} is no longer a dead letter")
+            raise no_longer_dead(target_of(key))
         record, message = dead
+        if action == "retry" and home_of(target := target_of(key)) is not None:
+            # An unnamed agent gets no stored messages.
+            body = loaded(self._group.machine, message.body)
+            options = dict(message.options or {})
+            self._resend(UnhandledTell(message.sender, target, message.method, body, options, None))
+            action = "discard"
         if action == "retry":
             write = commands.put(key, _rewritten(record, message, ""), ns=AGENT_MESSAGES)
         else:

@@ -5,7 +5,7 @@ later component is passed as a lambda, which looks that component up only when i
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from itertools import islice
 from typing import Any
 
@@ -29,7 +29,6 @@ from quorate.hosts.agents.messaging.dead_letters import DeadLetters, ListedLette
 from quorate.hosts.agents.messaging.deadlocks import DeadlockDetector
 from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
 from quorate.hosts.agents.messaging.inbox import Inbox
-from quorate.hosts.agents.messaging.peer_dead_letters import PeerDeadLetters
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.messaging.streams import Streams
 from quorate.hosts.agents.migration.code_search import CodeSearch
@@ -44,6 +43,7 @@ from quorate.hosts.agents.placement.placement import Placement, nothing_measured
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
 from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.reminders import Reminders
+from quorate.hosts.agents.reminders.stored_dead_letters import StoredDeadLetters
 from quorate.hosts.agents.reminders.timers import Timers
 from quorate.hosts.agents.state.states import AgentStates
 from quorate.hosts.api.agent import Agent, AgentServices
@@ -96,8 +96,11 @@ class AgentComponents:
         self.directory = Directory(context.group, self.hosts, self.classes, context.loop)
         self.lease = HostLease(context, self.classes)
         self.states = AgentStates(context, self.bindings, is_unfinished)
-        self.dead_letters = DeadLetters(context.settings.dead_letters_max, context.group)
-        self.peer_dead_letters = PeerDeadLetters(context, self.dead_letters)
+        self.dead_letters = DeadLetters(
+            context.settings.dead_letters_max,
+            context.group,
+            lambda listed, action: self.durable_messages.dead_letters.act(listed, action),
+        )
         self._add_activations(context)
         self._add_messaging(context)
         self._add_background_work(context, queues, topics)
@@ -207,7 +210,7 @@ class AgentComponents:
             this_host,
             self.directory,
             lambda name, start: start_stored(self.agents, name, start),
-            self.dead_letters.full_in_group,
+            StoredDeadLetters(context, self.dead_letters.full_in_group, self.calls.tell_again),
         )
         self.local_runs = LocalRuns(context, this_host, self.bindings, self.calls.method_of)
         self.schedules = Schedules(context)
@@ -281,11 +284,9 @@ class AgentComponents:
         self.code_search = CodeSearch(context, self, self.placement, self.migration)
         self.minority = Minority(context, self)
 
-    async def read_dead_letters(
-        self, name: str | None, of_peers: Iterable[ListedLetter] = ()
-    ) -> list[ListedLetter]:
+    async def read_dead_letters(self, name: str | None) -> list[ListedLetter]:
         """As `Agents.dead_letters`, but in slices, between which the host keeps serving."""
-        letters: list[ListedLetter | None] = [*self.dead_letters.all(), *of_peers]
+        letters: list[ListedLetter | None] = [*self.dead_letters.all()]
         stored = self.durable_messages.dead_letters.read(name)
         while batch := list(islice(stored, SLICE_ITEMS_MAX)):
             letters += batch
@@ -295,7 +296,6 @@ class AgentComponents:
     async def dead_letter_candidates(self, id_: str) -> list[ListedLetter]:
         """Return dead letters that include the one with this ID, if it exists."""
         known = self.dead_letters.with_id(id_) or self.durable_messages.dead_letters.with_id(id_)
-        known = known or (await self.peer_dead_letters.read(None, 1, id_=id_)).letters
         return known or await self.read_dead_letters(None)
 
     def _reports(self) -> list[Any]:

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 POLL_S: Final = 0.02
 TELLS_S: Final = 1.0
 """How long a stop waits for its last tells, even if the running work took all the time."""
+LETTERS_S: Final = 3.0
+"""How long a stop waits for the next batch of dead letters to be stored."""
 TURNS_S: Final = 1.0
 """How long it then waits for the running turns of the agents that have not moved."""
 
@@ -74,6 +76,16 @@ class AgentShutdown:
         await self._wait_while(self.parts.calls.router.has_backlog, until)
         if self.parts.calls.router.has_backlog():
             self.context.on_problem("the host stops with unsent messages, so tells may be lost")
+        await self._store_dead_letters()
+
+    async def _store_dead_letters(self) -> None:
+        """Wait for the dead letters in this host's memory, for as long as the group takes them."""
+        writer = self.parts.dead_letters.writer
+        stored = -1
+        while stored < (stored := writer.stored_total):
+            await self._wait_while(
+                writer.is_busy, self._now() + min(LETTERS_S, self._departure.left_s)
+            )
 
     async def move(self, timeout_s: float) -> None:
         """Drain for as long as another host can take agents, and log any failure."""

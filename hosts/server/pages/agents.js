@@ -23,12 +23,11 @@ function agentsView(all, place) {
 }
 
 const agentLetters = ({ after }) => card(["Dead-lettered messages", remark("newest first")],
-  liveOrLast(paged("dead-letters", { skip: after }), ({ dead_letters: letters, more, unanswered }) => [
+  liveOrLast(paged("dead-letters", { skip: after }), ({ dead_letters: letters, more }) => [
     table(["When", "Agent", "Method", "Sender", "Error", "ID", ""], letters.toReversed().map(one =>
       [time(one.at), agentLink(one.target), one.method, one.sender, foldedText(one.why),
         h("code", one.id), letterActions(one)]), "None.", "letters"),
-    pager(more && (+after || 0) + letters.length),
-    unanswered.map(host => note(`Host ${host} did not list the dead letters in its memory.`))]));
+    pager(more && (+after || 0) + letters.length)]));
 
 const letterActions = ({ id, method, target, retryable }) => h("div.row.actions",
   retryable && order("Retry", {

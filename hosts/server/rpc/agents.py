@@ -202,8 +202,7 @@ async def older_dead_letters(call: Call, name: str | None, skip: int) -> list[tu
     """Return the dead letters before the newest `skip` that fit into a response, oldest first."""
     await call.host.runtime.group.read_point("linearizable", call.left_s)
     parts = call.host.runtime.agents.parts
-    peers = await parts.peer_dead_letters.read(name, skip + PAGE_LETTERS, with_arguments=True)
-    letters = await parts.read_dead_letters(name, peers.letters)
+    letters = await parts.read_dead_letters(name)
     budget, found = PageBudget(PAGE_LETTERS), list[tuple[Any, ...]]()
     for letter in letters[::-1][skip:]:
         # The previous release ignores the last field of a letter without an ID.

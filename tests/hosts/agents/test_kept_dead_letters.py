@@ -6,6 +6,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.hosts.agents.messaging import dead_letter_writer
 from quorate.hosts.agents.model import durable_message
 from quorate.hosts.operations import agents as http
 from quorate.hosts.server.rpc import agents as rpc
@@ -19,6 +20,7 @@ pytestmark = pytest.mark.slow
 TEXT = "x" * 1000
 ONCE = {"delivery": "exactly_once", "retry": 1}
 LETTERS = "quorate.hosts.agents.messaging.dead_letters"
+STORED = "quorate.hosts.agents.reminders.stored_dead_letters"
 
 
 class Printer(quorate.Agent):
@@ -107,8 +109,60 @@ async def test_any_host_lists_and_retries_the_letters_of_another():
         await pause(1)
         (again,) = (await listed(call.host))["dead_letters"]
         assert again["id"] != rows[0][-2]
-        await cluster.hosts["b"].kill()
-        assert (await listed(call.host))["unanswered"] == ["b"]
+
+
+@pytest.mark.parametrize(("kind", "ending"), [("plain", "stop"), ("guaranteed", "kill")])
+async def test_letters_outlast_their_host_with_their_ids(monkeypatch, kind, ending):
+    monkeypatch.setattr(dead_letter_writer, "PAUSE_S", 0.5)
+    async with VirtualCluster.local(3, **FAST) as cluster:
+        host = cluster.hosts["b"]
+        await host.agents.start(Printer, "printer", hints={"host": "b"})
+        before = host.runtime.group.applied_index
+        for _ in range(100):
+            SENDS[kind](host.agents)
+        await pause(0.1 if ending == "stop" else 3)
+        letters = [(one.handle, one.id, one.sender, one.args) for one in host.agents.dead_letters()]
+        assert len(letters) == 100 and host.runtime.group.applied_index - before < 20
+        await (cluster.stop_host("b") if ending == "stop" else host.kill())
+        await pause(1)
+        stored = cluster.hosts["c"].agents.dead_letters()
+        assert [(one.handle, one.id, one.sender, one.args) for one in stored] == letters
+
+
+async def test_a_batch_that_is_repeated_brings_back_no_discarded_letter(monkeypatch):
+    propose = dead_letter_writer.propose_or_raise
+
+    async def lose_the_answer(*args):
+        monkeypatch.setattr(dead_letter_writer, "propose_or_raise", propose)
+        await propose(*args)
+        (letter,) = host.agents.dead_letters()
+        await letter.discard()
+        raise quorate.OutcomeUnknown("no answer")
+
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        await start(cluster)
+        monkeypatch.setattr(dead_letter_writer, "propose_or_raise", lose_the_answer)
+        await send(host, "plain")
+        assert host.runtime.agents.parts.dead_letters.writer.stored_total == 1
+        assert not host.agents.dead_letters()
+
+
+@pytest.mark.parametrize("is_named", [True, False])
+async def test_a_large_letter_that_was_listed_before_it_was_stored_is_retried(is_named):
+    async with VirtualCluster.local(1) as cluster:
+        agents = cluster.hosts["a"].agents
+        printer = await (agents.start(Printer, "printer") if is_named else agents.spawn(Printer))
+        printer.options(**ONCE).tell.jam(TEXT * 200)
+        while not agents.dead_letters():
+            await pause(0.02)
+        (letter,) = agents.dead_letters()
+        await pause(1)
+        assert agents.dead_letters()[0].args == (TEXT * 200,)
+        await letter.retry()
+        await pause(1)
+        (again,) = agents.dead_letters()
+        assert again.handle != letter.handle and TEXT in again.why
 
 
 @pytest.mark.parametrize("kind", [*SENDS, "job"])
@@ -141,9 +195,19 @@ async def test_health_reports_a_dead_letter_once_it_is_old(monkeypatch, kind):
             {"kind": "stored"},
         ),
         (
-            (f"{LETTERS}.DeadLetters.oldest_s", lambda _: 0),
+            (f"{STORED}.StoredDeadLetters.oldest_s", lambda _: 0),
             test_health_reports_a_dead_letter_once_it_is_old,
             {"kind": "plain"},
+        ),
+        (
+            ("quorate.hosts.node.engine.shutdown.LETTERS_S", 0),
+            test_letters_outlast_their_host_with_their_ids,
+            {"kind": "plain", "ending": "stop"},
+        ),
+        (
+            ("quorate.core.machine.commands.once", lambda _, __, command, *___: command),
+            test_a_batch_that_is_repeated_brings_back_no_discarded_letter,
+            {},
         ),
     ],
 )

@@ -71,7 +71,8 @@ def kept_of(host):
 
 
 def all_letters(cluster):
-    return [letter for host in cluster.hosts.values() for letter in host.agents.dead_letters()]
+    lists = (host.agents.dead_letters() for host in cluster.hosts.values())
+    return list({letter.handle: letter for letters in lists for letter in letters}.values())
 
 
 def links(cluster, source, target):

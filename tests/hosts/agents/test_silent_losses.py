@@ -147,20 +147,23 @@ async def test_callers_wait_for_a_slow_activation_after_an_operators_restart(mon
         assert await account.add(0) == 500
 
 
-@pytest.mark.parametrize("is_retried", [False, True])
-async def test_a_host_reports_the_dead_letters_that_its_stop_discards(is_retried, caplog):
+@pytest.mark.parametrize("is_stored", [False, True])
+async def test_a_host_reports_the_dead_letters_that_its_stop_discards(
+    is_stored, caplog, monkeypatch
+):
+    if not is_stored:
+        monkeypatch.setattr(
+            "quorate.hosts.agents.messaging.dead_letter_writer.CALL_RULES_VERSION", 99
+        )
     async with one_on_b(Account) as (cluster, account):
         host = cluster.hosts["a"]
         await account.check()
         OUTAGE.append(ValueError("a bug"))
         account.options(delivery="at_least_once", retry=1).tell.check()
         await pause(30)
-        [letter] = host.agents.dead_letters()
-        if is_retried:
-            OUTAGE.clear()
-            await letter.retry()
+        assert len(host.agents.dead_letters()) == 1
         await cluster.stop_host("a")
-        assert ("1 dead letters" in caplog.text) != is_retried
+        assert ("1 dead letters" in caplog.text) != is_stored
 
 
 # --- runs without their agent ---------------------------------------------------------------------

@@ -1,0 +1,134 @@
+"""Moves the dead letters that arise on a host into the Raft group, in batches."""
+
+import asyncio
+from collections.abc import Callable
+from contextvars import Context
+from functools import partial
+from hashlib import blake2b
+from itertools import islice
+from typing import Final, NamedTuple
+
+from quorate.core.calls.retry import Backoff
+from quorate.core.errors import QuorateError, Unavailable
+from quorate.core.group.group import Group
+from quorate.core.machine import commands
+from quorate.core.machine.limits import TXN_OPS_MAX
+from quorate.core.machine.write_batch import AGENT_MESSAGES
+from quorate.core.values import codec
+from quorate.core.version import CALL_RULES_VERSION
+from quorate.hosts.agents.model.durable_message import DurableMessage, list_as_dead
+from quorate.hosts.agents.model.message import MESSAGE_BYTES
+from quorate.hosts.agents.model.transactions import propose_or_raise
+from quorate.hosts.workers.task_owner import TaskOwner
+
+BATCH_LETTERS: Final = TXN_OPS_MAX // 2
+BATCH_BYTES: Final = 128 << 10
+"""The size at which a batch ends. Larger arguments are a large value."""
+PAUSE_S: Final = 0.05
+"""The time before each batch, which limits the load from a flood of failures."""
+BACKOFF_MAX_S: Final = 1.0
+STORING: Final = "the storing of dead letters"
+
+
+class LetterRow(NamedTuple):
+    """A dead letter as the group will store it. `kind` is its agent's class."""
+
+    key: str
+    message: DurableMessage
+    kind: str
+    on_stored: Callable[[], None]
+
+    @property
+    def size_bytes(self) -> int:
+        message = self.message
+        texts = 3 * len(self.key) + len(message.why.encode())
+        return MESSAGE_BYTES + texts + len(message.start) + min(len(message.body), BATCH_BYTES)
+
+
+class DeadLetterWriter(TaskOwner):
+    """Has one batch in flight at a time. It waits for command version 13."""
+
+    def __init__(self, group: Group) -> None:
+        super().__init__(group, "dead letters")
+        self._waiting: dict[str, LetterRow] = {}
+        self._batch: dict[str, LetterRow] = {}
+        self._is_running = False
+        self.stored_total = 0
+
+    @property
+    def _may_write(self) -> bool:
+        return self._group.machine.command_version >= CALL_RULES_VERSION
+
+    def is_busy(self) -> bool:
+        """Return whether letters are about to be stored."""
+        return bool(self._waiting or self._batch) and self._may_write
+
+    def add(self, row: LetterRow) -> None:
+        """Store a letter soon."""
+        self._waiting[row.key] = row
+        if not (self._is_running or self._stopped):
+            self._is_running = True
+            Context().run(self._tasks.spawn, self._run())
+
+    async def wait_settled(self, key: str) -> None:
+        """Wait while a letter may or may not be stored. Raises `Unavailable`."""
+        until = self._now() + self._group.timeout_s
+        while key in self._batch:
+            if self._now() >= until:
+                raise Unavailable(
+                    "the dead letter is being stored, and the cluster has not answered"
+                )
+            await asyncio.sleep(PAUSE_S)
+
+    def withdraw(self, key: str) -> None:
+        """Forget a letter that is not in flight."""
+        self._waiting.pop(key, None)
+
+    async def _run(self) -> None:
+        try:
+            while self._waiting:
+                await asyncio.sleep(PAUSE_S if self._may_write else BACKOFF_MAX_S)
+                if self._waiting and self._may_write:
+                    await self._store_batch()
+        finally:
+            self._is_running = False
+
+    async def _store_batch(self) -> None:
+        size_bytes = 0
+        for row in list(islice(self._waiting.values(), BATCH_LETTERS)):
+            self._batch[row.key] = self._waiting.pop(row.key)
+            if (size_bytes := size_bytes + row.size_bytes) >= BATCH_BYTES:
+                break
+        error_log = self._group.error_log
+        on_error = [partial(error_log.failed, STORING)]
+        backoff = Backoff(PAUSE_S, max_s=BACKOFF_MAX_S, on_error=on_error)
+        try:
+            while self._batch:
+                async with backoff:
+                    await self._write(size_bytes)
+                    error_log.succeeded(STORING)
+                    self.stored_total += len(self._batch)
+                    for row in self._batch.values():
+                        row.on_stored()
+                    self._batch = {}
+        except QuorateError as error:  # these letters stay in memory, and hold up no others
+            error_log.failed(STORING, error)
+            self._batch = {}
+
+    async def _write(self, size_bytes: int) -> None:
+        writes: list[commands.Command] = []
+        uploads: list[bytes] = []
+        for key, message, kind, _ in self._batch.values():
+            body = message.body
+            if len(body) > BATCH_BYTES:
+                uploads.append(body := await self._group.large.upload(body))
+            value = codec.dumps([0, message._replace(body=body).encode()])
+            writes += [
+                list_as_dead(message, key, kind),
+                commands.put(key, value, ns=AGENT_MESSAGES),
+            ]
+        command = commands.with_uploads(uploads, commands.txn([], writes))
+        # A repeat must not bring back a letter that was retried or discarded meanwhile.
+        request = blake2b(next(iter(self._batch)).encode(), digest_size=16).digest()
+        command = commands.once(request, command[0], command)
+        await propose_or_raise(self._group, command, size_bytes, None, STORING)
