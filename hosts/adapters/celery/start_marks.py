@@ -1,7 +1,7 @@
 """Marks the job of a task without `acks_late` as started, so that the task never runs twice.
 
 Invariants: only the holder of a job marks it, before the task starts. A mark is deleted only once
-its job is done or dead-lettered. A job that is delivered with a mark has lost its worker.
+its job is done, dead-lettered or deleted. A job that is delivered with a mark has lost its worker.
 """
 
 import math
@@ -44,13 +44,21 @@ async def finish_started(link: Link, queue: quorate.Queue[Any], job: quorate.Job
         try:
             await link.persist(lambda: link.kv.txn(If(), writes))
         except quorate.JobLost:  # it has expired, but may not have been taken again
-            await link.persist(partial(broker_api.finish_taken, queue, job.id, job.token))
-            await link.persist(partial(link.kv.delete, key))
+            with suppress(quorate.JobLost):
+                await link.persist(partial(broker_api.finish_taken, queue, job.id, job.token))
+            await _unmark_if_over(link, queue, job)
 
 
 async def dead_letter_started(link: Link, queue: quorate.Queue[Any], job: quorate.Job[Any]) -> None:
     """Dead-letter a job whose task was cut short, and delete its mark so that a retry runs it."""
-    with suppress(quorate.NotFound, quorate.Unavailable):
-        await link.persist(partial(job.taken_with(job.token).fail, DIED, again=False))
-        if (await link.persist(partial(queue.get, job.id))).status == "failed":
-            await link.persist(partial(link.kv.delete, _key(queue.name, job.id)))
+    with suppress(quorate.Unavailable):
+        with suppress(quorate.NotFound):
+            await link.persist(partial(job.taken_with(job.token).fail, DIED, again=False))
+        await _unmark_if_over(link, queue, job)
+
+
+async def _unmark_if_over(link: Link, queue: quorate.Queue[Any], job: quorate.Job[Any]) -> None:
+    with suppress(quorate.NotFound):  # the job was purged
+        if (await link.persist(partial(queue.get, job.id))).status not in ("done", "failed"):
+            return
+    await link.persist(partial(link.kv.delete, _key(queue.name, job.id)))
