@@ -2,7 +2,7 @@
 
 Those limits keep what a consumer group or a handler has not finished, so a full topic refuses
 publishes instead. The leader records a large backlog in a row. Only then does a publisher measure
-it again, so the row may be out of date. Another row names the groups that have old messages.
+it again, so the row may be out of date. Another row names those who have old messages.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ from quorate.hosts.topics import dead_letters, rows
 from quorate.hosts.topics.background import BackgroundWork
 from quorate.hosts.topics.group_index import GroupIndex
 from quorate.hosts.topics.message_index import CHECK_ENTRIES, Log, Logs
-from quorate.hosts.topics.unfinished import RoutedMessages, UnreadMessages
+from quorate.hosts.topics.unfinished import RoutedMessages, UnreadMessages, Usage
 
 WARNING_SHARE: Final = 0.5
 FULL_SHARE: Final = 1
@@ -62,8 +62,9 @@ class Backlog(NamedTuple):
             "unread messages.",
             "dead": "List them with `quorate topic dead-letters`, and use `quorate topic retry` or "
             f"`quorate topic discard`. To remove the group with all of them, use {forget}.",
-            "routed": "Find out why the handlers are slow, and retry or discard the dead letters "
-            "in `agents.dead_letters()`. For more room, raise `messages_max` and `bytes_max`.",
+            "routed": "Find out why the handlers are slow, or delete all messages with `quorate "
+            "topic purge`. Retry or discard the dead letters in `agents.dead_letters()`. For more "
+            "room, raise `messages_max` and `bytes_max`.",
         }[self.cause]
 
 
@@ -79,8 +80,8 @@ class Measurement:
     """Like `unread`, position -> bytes. No message is in both."""
     keep_from: float = math.inf
     """The default limits keep every message from this position on, finished or not."""
-    oldest: dict[Cause, tuple[int, str]] = field(default_factory=dict[Cause, tuple[int, str]])
-    """When the oldest message of each kind was published or dead-lettered, and its group."""
+    oldest: dict[Cause, tuple[float, str]] = field(default_factory=dict[Cause, tuple[float, str]])
+    """When the oldest message of each kind was published or dead-lettered, and its owner."""
 
 
 @dataclass(frozen=True, order=True)
@@ -179,11 +180,12 @@ class Backlogs:
     async def record(self, topic: str, measured: Measurement) -> None:
         """Update the rows when a backlog crosses a multiple of half a limit, or becomes old."""
         machine = self._group.machine
-        share, owner, cause = max(measured.backlog, await self._routed_backlog(topic))
+        since_ms = self._background.now_ms() - rows.KEPT["ttl"] * 1000
+        routed = await self._routed_backlog(topic, measured, since_ms)
+        share, owner, cause = max(measured.backlog, routed)
         share = min(share // WARNING_SHARE * WARNING_SHARE, WEAK_FULL_SHARE)
         wanted: dict[str, list[Any]] = {rows.BACKLOG: [share, owner, cause] if share else []}
         if machine.command_version >= CALL_RULES_VERSION:  # an older leader would leave the row
-            since_ms = self._background.now_ms() - rows.KEPT["ttl"] * 1000
             oldest = measured.oldest.items()
             wanted[rows.OLD] = [[kind, name] for kind, (at_ms, name) in oldest if at_ms <= since_ms]
         for kind, row in wanted.items():
@@ -212,20 +214,35 @@ class Backlogs:
         prefix = rows.key_of(kind, topic, "")
         return bool(self._group.machine.kv_range(prefix=prefix, ns=rows.NAMESPACE, limit=1))
 
-    async def _routed_backlog(self, topic: str) -> Backlog:
-        """Return the backlog of the handlers. No limit drops it, so a small one does not apply."""
+    async def _routed_backlog(self, topic: str, measured: Measurement, since_ms: float) -> Backlog:
+        """Return the backlog of the handlers, and add their oldest message to `measured`.
+
+        No limit drops that backlog, so a small one does not apply.
+        """
         if topic == rows.OWN_TOPIC or not self._has(rows.HANDLER, topic):
             return Backlog()
         options = rows.options_of(self._group.machine, topic)
         limits = {name: max(limit, options[name]) for name, limit in rows.KEPT.items()}
-        bound = self.routed.upper_bound(topic)
-        if bound is None or _share(limits, *bound[:2]) >= WARNING_SHARE:
-            count, size_bytes, agent = await self.routed.scan(topic)
+
+        def small_bound() -> Usage | None:
             bound = self.routed.upper_bound(topic)
-            if bound is None or _share(limits, *bound[:2]) >= WARNING_SHARE:
+            is_recent = bound is not None and bound.oldest[0] > since_ms
+            return (
+                bound
+                if bound and is_recent and _share(limits, *bound[:2]) < WARNING_SHARE
+                else None
+            )
+
+        backlog = Backlog()
+        if (usage := small_bound()) is None:
+            scanned = await self.routed.scan(topic)
+            if (usage := small_bound()) is None:
                 self._background.within(ROUTED_CHECK_S, self.check, topic)
-                return Backlog(_share(limits, count, size_bytes), agent, "routed")
-        return Backlog()
+                usage = scanned
+                backlog = Backlog(_share(limits, *usage[:2]), usage.agent, "routed")
+        if usage.oldest[0] < math.inf:
+            measured.oldest["routed"] = usage.oldest
+        return backlog
 
     async def measure(self, topic: str) -> Measurement:
         """Find what the consumer groups need. Skip that for a topic far below its limits."""

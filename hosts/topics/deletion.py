@@ -10,14 +10,20 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.core.calls.retry import OutcomeTracker
+from quorate.core.coordination.key_pages import key_pages
 from quorate.core.coordination.kv import KV
 from quorate.core.errors import OutcomeUnknown, QuorateError, Unavailable
 from quorate.core.machine import commands
+from quorate.core.machine.limits import TXN_OPS_MAX
+from quorate.core.machine.write_batch import AGENT_MESSAGES
+from quorate.hosts.agents.model.durable_message import waits
+from quorate.hosts.agents.model.transactions import same_version
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork
 from quorate.hosts.topics.declarations import PendingDeclarations
 from quorate.hosts.topics.message_index import Logs
 from quorate.hosts.topics.retention import Retention
+from quorate.hosts.topics.unfinished import ROUTED_KEY
 from quorate.hosts.topics.unsequenced import UnsequencedMessages
 
 REMEMBERED_MS: Final = 7 * 24 * 3600 * 1000
@@ -127,4 +133,22 @@ class Deleter:
         while left := log.count_to(last):
             await self._retention.drop(topic, log, log.entries[: min(left, ROUND_STEPS)])
             log = await self._logs.of(topic)
+        await self._delete_routed(topic, last)
         return count
+
+    async def _delete_routed(self, topic: str, last: int) -> None:
+        """Delete the messages up to `last` that wait for handlers. Their dead letters stay."""
+        machine = self._group.machine
+        id_ = rows.id_of(topic)
+        async for page in key_pages(machine, AGENT_MESSAGES, "", TXN_OPS_MAX):
+            matches = filter(None, (ROUTED_KEY.fullmatch(row.key) for row in page))
+            keys = [match[0] for match in matches if match[2] == id_ and int(match[3], 16) <= last]
+            while waiting := [
+                row
+                for key in keys
+                if (row := machine.kv_get(key, AGENT_MESSAGES)) and waits(row.value)
+            ]:
+                await self._background.write(
+                    [same_version(row, AGENT_MESSAGES) for row in waiting],
+                    [commands.delete(row.key, AGENT_MESSAGES) for row in waiting],
+                )

@@ -266,7 +266,7 @@ class Topic[T]:
         return await self._service.forget(self._ref, timeout, listener)
 
     async def purge(self, *, timeout: float | None = None) -> int:
-        """Delete all messages, including those that wait for a retry.
+        """Delete all messages, including those that wait for a retry or for an agent's handler.
 
         The options, consumer groups and dead letters stay. A consumer that has not read the
         messages gets `Compacted`.

@@ -226,9 +226,9 @@ class Topics:
                 self._maintain(topic)
             after = page[-1]
             await asyncio.sleep(0)
-        for kind in (rows.BACKLOG, rows.OLD):  # their topics may be empty
+        for kind in (rows.BACKLOG, rows.OLD, rows.HANDLER):  # their topics may be empty
             async for key, _ in rows.scan(self._group, kind):
-                self._retention.check_later(key.partition("*")[2])
+                self._retention.check_later(key.split("*")[1])
         async for key, _ in rows.scan(self._group, rows.WANTED):
             self._router.on_wanted(key.partition("*")[2])
 

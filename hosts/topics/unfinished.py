@@ -4,6 +4,7 @@ A message counts once, however many groups or agents need it.
 """
 
 import asyncio
+import math
 import re
 from collections import Counter, deque
 from collections.abc import Collection, Mapping
@@ -13,11 +14,12 @@ from quorate.core.coordination.key_pages import key_pages
 from quorate.core.group.group import Group
 from quorate.core.machine.patterns import Pattern
 from quorate.core.machine.write_batch import AGENT_MESSAGES
+from quorate.hosts.agents.model.durable_message import line_of, read_message
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.message_index import Log
 from quorate.hosts.topics.subject_index import SubjectIndex
 
-_ROUTED_KEY: Final = re.compile(r"([^*]+)\*t([0-9a-f]{16})\*([0-9a-f]{16})[0-9a-f]{16}")
+ROUTED_KEY: Final = re.compile(r"([^*]+)\*t([0-9a-f]{16})\*([0-9a-f]{16})[0-9a-f]{16}")
 """The agent, the topic's ID and the position in the key of a tell that `routing.py` has written."""
 SCANNED_ROWS_PER_S: Final = 20_000
 SCANNED_BYTES_PER_S: Final = 64 << 20
@@ -76,6 +78,8 @@ class Usage(NamedTuple):
     messages: int = 0
     size_bytes: int = 0
     agent: str = ""
+    oldest: tuple[float, str] = (math.inf, "")
+    """When the oldest one that is not a dead letter was routed, and its agent."""
 
 
 class RoutedMessages:
@@ -97,7 +101,11 @@ class RoutedMessages:
     def add(self, topic: str, size_bytes: int) -> None:
         """Count a message that is being routed."""
         before = self._added.get(topic, Usage())
-        self._added[topic] = Usage(before.messages + 1, before.size_bytes + size_bytes)
+        self._added[topic] = Usage(
+            before.messages + 1,
+            before.size_bytes + size_bytes,
+            oldest=min(before.oldest, (self._group.time.now_ms(), "")),
+        )
 
     def upper_bound(self, topic: str) -> Usage | None:
         """Return the most that a topic can have, or None if another leader may have added some."""
@@ -105,7 +113,11 @@ class RoutedMessages:
             return None
         scanned = self._scanned.get(rows.id_of(topic), Usage())
         added = self._added.get(topic, Usage())
-        return Usage(scanned.messages + added.messages, scanned.size_bytes + added.size_bytes)
+        return Usage(
+            scanned.messages + added.messages,
+            scanned.size_bytes + added.size_bytes,
+            oldest=min(scanned.oldest, added.oldest),
+        )
 
     async def scan(self, topic: str) -> Usage:
         """Return what a topic has, according to a recent scan."""
@@ -117,7 +129,11 @@ class RoutedMessages:
                 or now() >= self._next_scan_at
             ):
                 self._scanned = None
-                self._added = {}
+                # The scan misses a message that is not committed yet, so its age stays bounded.
+                unsure = Usage(oldest=(self._group.time.now_ms(), ""))
+                self._added = {
+                    name: unsure for name, added in self._added.items() if added.messages
+                }
                 self._term = self._group.term
                 self._scanned, pause_s = await self._scan()
                 self._next_scan_at = now() + pause_s
@@ -127,13 +143,24 @@ class RoutedMessages:
         """Return the usage of all topics, and how long the next scan must wait."""
         sizes: dict[str, dict[str, int]] = {}  # the ID of a topic -> position -> bytes
         agents: dict[str, str] = {}
+        oldest: dict[str, tuple[float, str]] = {}
+        dated_line = ""  # only the first message that waits in a line is decoded
         pause_s = 0.0
         async for page in key_pages(self._group.machine, AGENT_MESSAGES, "", rows.SCAN_ROWS):
             for record in page:
                 pause_s += 1 / SCANNED_ROWS_PER_S + len(record.value) / SCANNED_BYTES_PER_S
-                if match := _ROUTED_KEY.fullmatch(record.key):
+                if match := ROUTED_KEY.fullmatch(record.key):
                     agent, id_, position = match.groups()
                     sizes.setdefault(id_, {})[position] = len(record.value)
                     agents.setdefault(id_, agent)
-        usage = {id_: Usage(len(of), sum(of.values()), agents[id_]) for id_, of in sizes.items()}
+                    line = line_of(record.key)
+                    message = None if line == dated_line else read_message(record.value)
+                    if message and not message.why:
+                        dated_line = line
+                        first = message.at_ms, agent
+                        oldest[id_] = min(oldest.get(id_, first), first)
+        usage = {
+            id_: Usage(len(of), sum(of.values()), agents[id_], oldest.get(id_, Usage().oldest))
+            for id_, of in sizes.items()
+        }
         return usage, pause_s

@@ -210,6 +210,30 @@ async def test_a_handler_that_falls_behind_makes_the_topic_refuse_and_loses_noth
         await topic.publish("n", 0)
 
 
+@pytest.mark.parametrize("remedy", ["purge", "catch up"])
+async def test_health_warns_of_old_messages_for_a_handler_until_they_are_gone(monkeypatch, remedy):
+    monkeypatch.setitem(rows.KEPT, "ttl", TTL_S)
+    async with hosts() as (_, host):
+        topic = host.topic("t")
+        archive = await host.agents.start(Archive, "archive")
+        await topic.publish("n", 0)
+        await pause(TTL_S - 5)
+        monkeypatch.setattr(Archive, "is_up", False)
+        await topic.publish("n", 1)
+        await topic.publish("n", 2)
+        await pause(TTL_S - 5)
+        assert not await old_warnings(host)
+        await pause(8)
+        assert ["'archive'" in text for text in await old_warnings(host)] == [True]
+        if remedy == "purge":
+            await topic.purge()
+        Archive.is_up = True
+        await topic.publish("n", 3)
+        await pause(4)
+        assert await archive.seen() == ([0, 3] if remedy == "purge" else [0, 1, 2, 3])
+        assert not await old_warnings(host) and not host.agents.dead_letters()
+
+
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(seed, marks=pytest.mark.heavy) for seed in range(1, 8))]
 )
@@ -284,6 +308,12 @@ BUGS = {
     "claims": (
         (backlog.Backlogs, "_update_claimed", ignores_claims),
         lambda _: test_messages_that_wait_for_a_retry_count(),
+    ),
+    "age for handlers": (
+        (unfinished, "read_message", lambda _: None),
+        lambda patch: test_health_warns_of_old_messages_for_a_handler_until_they_are_gone(
+            patch, "purge"
+        ),
     ),
     "handlers": (
         (unfinished.RoutedMessages, "add", lambda *_: None),
