@@ -109,9 +109,7 @@ class Calls:
         self._counts = dict.fromkeys(("at_once", "moved", "late"), 0)
 
         self.breakers = Breakers()
-        self.kept = KeptTells(
-            context, parts, self.tell_again, lambda *tell: self.guaranteed.stored_form(*tell)
-        )
+        self.kept = KeptTells(context, parts, self.tell_again)
         self.router = MessageRouter(context, parts, stand_in=stand_in, kept=self.kept)
         self._pending = self.router.pending
         self.canceller = CallCanceller(context, parts, self._pending)

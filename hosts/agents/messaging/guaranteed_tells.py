@@ -47,23 +47,21 @@ from quorate.hosts.agents.messaging.proxy_types import (
     Starts,
     split_type_info,
 )
+from quorate.hosts.agents.messaging.stored_tells import STORED_OPTIONS, stored_form
 from quorate.hosts.agents.messaging.tell_queues import SENT, PendingTell, TellQueues
 from quorate.hosts.agents.model import envelope as wire
 from quorate.hosts.agents.model.durable_message import (
     RETRY,
-    TURN_RETRY,
     DurableMessage,
     key_of,
     line_of,
     list_as_dead,
     precedes_stop,
-    retry_fields,
     waits,
 )
 from quorate.hosts.agents.model.message import (
     BEHIND,
     MESSAGE_BYTES,
-    MIN_VERSION,
     OWNER,
     RECEIPT,
     WAITING_BYTES_MAX,
@@ -133,7 +131,6 @@ LINE_BYTES_MAX: Final = WAITING_BYTES_MAX
 """The approximate limit on the stored messages from one agent to another."""
 INLINE_BYTES_MAX: Final = 128 << 10
 """Larger arguments of a stored tell are a large value, which its row refers to."""
-STORED_OPTIONS: Final = ("priority", "request_id", CALLER)
 STORED_BYTES_MAX: Final = 512 << 10
 """The largest arguments of a client's dead letter that is stored before the client's call ends."""
 UNCHECKED_BYTES: Final = 64 << 10
@@ -230,24 +227,6 @@ class GuaranteedSender(TaskOwner):
         is_own = turn is not None and activation_of(turn).host.context is self._context
         return is_own and home_of(target) is None
 
-    def stored_form(
-        self, sender: Sender, method: str, body: bytes, options: Named, known: ProxyTypeInfo
-    ) -> DurableMessage:
-        """Return a tell as the Raft group stores it. `body` can be a large value's reference."""
-        is_default = "delivery" not in options
-        retry = options.get("retry") or (TURN_RETRY if is_default else RETRY)
-        tries, delay_ms, delay_max_ms, on = retry_fields(retry)
-        return DurableMessage(
-            *(self._group.time.now_ms(), sender.host, sender.name, sender.epoch, method, body),
-            *(options.get("consistency"), tries, delay_ms, delay_max_ms),
-            on=on,
-            carried=tracing.capture(),
-            min_version=options.get(MIN_VERSION, 0),
-            options={name: options[name] for name in STORED_OPTIONS if name in options} or None,
-            start=known.stored_start() if known.starts and known.stored_start else b"",
-            is_default=is_default,
-        )
-
     def _with_commit(
         self,
         turn: Turn,
@@ -266,7 +245,7 @@ class GuaranteedSender(TaskOwner):
             )
         key = self._next_key(target, holder.life, holder.epoch, body, options)
         sender = Sender(self._context.host_id, holder.name, holder.epoch)
-        message = self.stored_form(sender, method, body, options, known)
+        message = stored_form(self._group, sender, method, body, options, known)
         line = holder.name, target, rank_in(options)
         on_stored = partial(self._on_stored, line, key, known.starts)
         self._add(holder.state.begin(turn), key, message, on_stored)
@@ -315,7 +294,7 @@ class GuaranteedSender(TaskOwner):
         key = self._next_key(target, self._process, 0, body, options)
         (stored,), _ = await self._group.large.store(line_of(key), [""], [body], INLINE_BYTES_MAX)
         sender = Sender(self._context.host_id)
-        data = self.stored_form(sender, method, stored, options, known).encode()
+        data = stored_form(self._group, sender, method, stored, options, known).encode()
         life = self._life_of(target)
         earlier = self._group.machine.kv_get(receipt, RECEIPTS)
         is_new = still_absent(receipt, RECEIPTS)
@@ -438,11 +417,11 @@ class GuaranteedSender(TaskOwner):
         self._waiting_bytes -= tell.size_bytes
         if error is not None:
             options = {**tell.options, "delivery": "at_least_once", "retry": tell.retry}
-            known = options.get(KNOWN, NO_TYPE_INFO)
-            stored = self.stored_form(
-                self.sender_of(tell.sender), tell.method, tell.body, options, known
+            known = tell.options.get(KNOWN, NO_TYPE_INFO)
+            stored = stored_form(
+                self._group, self.sender_of(tell.sender), tell.method, tell.body, options, known
             )
-            stored = stored._replace(why=str(error), carried=options.get(tracing.CARRIED))
+            stored = stored._replace(why=str(error), carried=tell.options.get(tracing.CARRIED))
             id_ = self._keep_dead(tell, tell.sender or f"host {self._context.host_id}", stored)
             text = f"tell {tell.method} to agent {tell.target!r} was dead-lettered as {id_}"
             self._group.failures.failed("messages", text, error)

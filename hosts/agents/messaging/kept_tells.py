@@ -20,9 +20,9 @@ from quorate.core.telemetry.error_logging import Cause
 from quorate.core.telemetry.tracing import CARRIED
 from quorate.core.version import CALL_RULES_VERSION
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
-from quorate.hosts.agents.messaging.proxy_types import NO_TYPE_INFO, Named, ProxyTypeInfo
+from quorate.hosts.agents.messaging.proxy_types import NO_TYPE_INFO, ProxyTypeInfo
+from quorate.hosts.agents.messaging.stored_tells import stored_form
 from quorate.hosts.agents.model import envelope as wire
-from quorate.hosts.agents.model.durable_message import DurableMessage
 from quorate.hosts.agents.model.message import (
     BEHIND,
     HELD,
@@ -32,7 +32,6 @@ from quorate.hosts.agents.model.message import (
     UNKNOWN_OUTCOME,
     WAITING_BYTES_MAX,
     Message,
-    Sender,
 )
 
 if TYPE_CHECKING:
@@ -68,11 +67,7 @@ class KeptTells:
     """The plain tells of one host. It is their `TellObserver` while they are on this host."""
 
     def __init__(
-        self,
-        context: AgentContext,
-        parts: AgentParts,
-        resend: Callable[[UnhandledTell], None],
-        stored_form: Callable[[Sender, str, bytes, Named, ProxyTypeInfo], DurableMessage],
+        self, context: AgentContext, parts: AgentParts, resend: Callable[[UnhandledTell], None]
     ) -> None:
         self._context = context
         self._now = context.group.clock.monotonic
@@ -80,7 +75,6 @@ class KeptTells:
         self._directory = parts.directory
         self._dead_letters = parts.dead_letters
         self._resend = resend
-        self._stored_form = stored_form
         self.sent: dict[int, OutgoingMessage] = {}
         """The tells that are on other hosts, by number, in the order of sending."""
         self._sent_bytes = 0
@@ -204,7 +198,7 @@ class KeptTells:
         )
         letter = self._dead_letters.report(target, tell, why, cause)
         known = tell.kept_type_info or NO_TYPE_INFO
-        stored = self._stored_form(tell.sender, tell.method, body, options, known)
+        stored = stored_form(self._context.group, tell.sender, tell.method, body, options, known)
         stored = stored._replace(carried=options.get(CARRIED))
         self._dead_letters.keep(letter, stored, partial(self._resend, again))
         tell.fail(QuorateError(why))

@@ -9,6 +9,7 @@ from quorate import Retry
 from quorate.core.errors import AgentError, UsageError
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.write_batch import AGENT_MESSAGES
+from quorate.hosts.agents.messaging import guaranteed_tells, stored_tells
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Clerk
 
@@ -75,9 +76,8 @@ def test_a_message_that_fails_too_often_becomes_a_retryable_dead_letter(
         await letter.retry()
         assert [line for _, line in await taken(two, 2)] == ["second", "first"]
 
-    monkeypatch.setattr(
-        "quorate.hosts.agents.messaging.guaranteed_tells.RETRY", Retry(3, delay=0.1)
-    )
+    for module in (guaranteed_tells, stored_tells):
+        monkeypatch.setattr(module, "RETRY", Retry(3, delay=0.1))
     harness.run(scenario())
 
 
@@ -135,6 +135,6 @@ async def test_an_at_most_once_dead_letter_cannot_be_retried(
     harness: AgentCluster,
 ) -> None:
     with pytest.raises(UsageError, match="was sent at most once"):
-        harness.hosts[0].agents.get("nobody:1").options(delivery="at_most_once").tell.take("hello")
-        await until(lambda: harness.hosts[0].agents.dead_letters("nobody:1"))
-        await harness.hosts[0].agents.dead_letters("nobody:1")[0].retry()
+        harness.hosts[0].agents.get("unheard").options(delivery="at_most_once").tell.take("hello")
+        await until(lambda: harness.hosts[0].agents.dead_letters("unheard"))
+        await harness.hosts[0].agents.dead_letters("unheard")[0].retry()

@@ -10,7 +10,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.write_batch import STOPPED_AGENTS
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.shared_commit import CommitSharing
-from quorate.hosts.agents.messaging import guaranteed_tells
+from quorate.hosts.agents.messaging import stored_tells
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
 from quorate.hosts.agents.reminders import durable_messages
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
@@ -304,7 +304,7 @@ BUGS = {
     own_job_ids: (outbox, "position_of", lambda row: row.key),
     any_tell: (CommitSharing, "may_overlap", lambda *_: False),
     priorities: (DurableMessages, "_enqueue", DurableMessages.__base__._enqueue),
-    failures: (guaranteed_tells, "TURN_RETRY", guaranteed_tells.RETRY),
+    failures: (stored_tells, "TURN_RETRY", stored_tells.RETRY),
     start_by_another_host: (agent_service, "encode_start", lambda *_: b""),
     shared_commits: (GuaranteedSender, "keep_behind", lambda *_: None),
     failed_shared_commit: (DurableMessages, "_may_start", lambda *_: True),
