@@ -47,9 +47,9 @@ async def test_an_update_and_a_handler_of_an_agent_keep_the_marks():
         assert await show.pay(names_type=True)
         with pytest.raises(quorate.QuorateError, match="holds an enum member"):
             await show.pay(names_type=False)
-        await asyncio.sleep(2)
+        await asyncio.sleep(2)  # tidy-ok: virtual time
         await host.topic("patches").publish("ann", Patch(name="Anna"))
-        await asyncio.sleep(2)
+        await asyncio.sleep(2)  # tidy-ok: virtual time
         assert await show.fields_set() == ["name"]
 
 
@@ -80,7 +80,7 @@ async def test_the_annotation_of_a_job_handler_decides_on_an_enum_member(caplog)
             queue = cluster.hosts["a"].queue(handler.__name__)
             worker = asyncio.create_task(queue.work(handler))
             job = await queue.put([Status.PAID])
-            await asyncio.sleep(2)
+            await asyncio.sleep(2)  # tidy-ok: virtual time
             stored = await queue.get(job.id)
             outcomes.append(stored.value if stored.status == "done" else "left")
             worker.cancel()

@@ -114,9 +114,10 @@ LOCAL = {
 """They report on this process, like a global variable."""
 NOT_READS = {
     "*": """
-        acquire add append cancel cas clear close decrement delete disable done enable extend fail
-        forget increment insert invalidate operate promote publish purge put put_many ready register
-        release remove reset resign retry revoke send set start stop update update_meta wait_lost
+        acquire add append cancel cas clear close decrement delete disable discard done enable
+        extend fail forget increment insert invalidate operate promote publish purge put put_many
+        ready register release remove reset resign retry revoke send set start stop update
+        update_meta wait_lost
         counter events flag g_counter g_set lww_register map mv_register options or_map or_set
         pipeline pn_counter queue sequence session store topic two_phase_set
     """,
