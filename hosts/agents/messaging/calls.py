@@ -247,8 +247,9 @@ class Calls:
         delivery = options.get("delivery") if options else None
         letters = self._dead_letters
         if (letters.full_here or letters.full_in_group) and delivery != "at_most_once":
+            kind = options[KNOWN].kind if options and KNOWN in options else ""
             # A client would only add the refused tell to the group's dead letters.
-            letters.check_room(target, in_group=not is_relayed)
+            letters.check_room(target, kind, in_group=not is_relayed)
         if delivery != "at_most_once" and (delivery or self.guaranteed.joins_commit(target)):
             self.own_loop.call(
                 partial(self.guaranteed.tell, target, method, args, kwargs, options or {})

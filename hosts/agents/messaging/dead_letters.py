@@ -231,13 +231,16 @@ class DeadLetters:
     def _is_full(self, target: str, owners: set[str]) -> bool:
         return bool(owners) and owner_of(self._group, target) in owners
 
-    def check_room(self, target: str, *, in_group: bool = True) -> None:
-        """Raise `Overloaded` if the dead letters of an agent's class fill their limit."""
-        if self._is_full(target, self.full_here) or (
-            in_group and self._is_full(target, self.full_in_group)
-        ):
+    def check_room(self, target: str, kind: str = "", *, in_group: bool = True) -> None:
+        """Raise `Overloaded` if the dead letters of an agent's class fill their limit.
+
+        `kind` is the class that the sender's proxy names, which may start the agent.
+        """
+        is_missing = self._group.machine.agent(target) is None
+        owner = owner_of(self._group, target, kind.encode() if is_missing else None)
+        if owner in self.full_here or (in_group and owner in self.full_in_group):
             raise Overloaded(
-                f"the dead letters of {owner_of(self._group, target)} fill their limit of "
+                f"the dead letters of {owner} fill their limit of "
                 f"{durable_message.DEAD_BYTES_MAX} bytes, so the tell to agent {target!r} was not "
                 "sent: retry or discard some of `agents.dead_letters()`",
                 retry_after=FULL_RETRY_AFTER_S,

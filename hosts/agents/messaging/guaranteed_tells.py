@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core.calls.acting_instance import refuse_if_replaced
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.calls.background_calls import until_answered
+from quorate.core.calls.caller import current_caller
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import (
     Fenced,
@@ -47,6 +48,7 @@ from quorate.hosts.agents.messaging.proxy_types import (
     Starts,
     split_type_info,
 )
+from quorate.hosts.agents.messaging.run_protocols import RecordingCaller
 from quorate.hosts.agents.messaging.stored_tells import STORED_OPTIONS, stored_form
 from quorate.hosts.agents.messaging.tell_queues import SENT, PendingTell, TellQueues
 from quorate.hosts.agents.model import envelope as wire
@@ -290,7 +292,8 @@ class GuaranteedSender(TaskOwner):
             raise error
         body = wire.encode_call(args, kwargs, method)
         receipt = options[RECEIPT]
-        self._dead_letters.check_room(target)
+        if not isinstance(current_caller.get(), RecordingCaller):  # a body would miss the error
+            self._dead_letters.check_room(target, known.kind)
         key = self._next_key(target, self._process, 0, body, options)
         (stored,), _ = await self._group.large.store(line_of(key), [""], [body], INLINE_BYTES_MAX)
         sender = Sender(self._context.host_id)

@@ -32,7 +32,15 @@ class Printer(quorate.Agent):
 
 
 class Clerk(Printer):
-    pass
+    async def note(self):
+        await self.state.update("notes", lambda count: count + 1, default=0)
+
+    async def notes(self):
+        return await self.state.get("notes", default=0)
+
+    @quorate.durable
+    async def report(self, options):
+        self.agents.get("clerk").options(**options).tell.note()
 
 
 SENDS = {
@@ -84,6 +92,37 @@ async def test_a_full_class_refuses_tells_and_loses_no_letter(monkeypatch, kind)
         await pause(6)  # the other hosts measure the stored letters again
         assert not (await listed(host))["dead_letters"] and not await problems(host)
         assert await send(host, kind)
+
+
+@pytest.mark.parametrize("options", [{}, {"delivery": "exactly_once"}], ids=str)
+async def test_the_tell_of_a_run_reaches_a_class_that_was_full(monkeypatch, options):
+    monkeypatch.setattr(durable_message, "DEAD_BYTES_MAX", 3000)
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        clerk = await host.agents.start(Clerk, "clerk")
+        with pytest.raises(quorate.Overloaded):
+            for _ in range(20):
+                clerk.tell.jam(TEXT)
+                await pause(1)
+        run = await host.runs.start(host.agents.get(Clerk, "boss").report(options))
+        await pause(5)
+        for letter in host.agents.dead_letters():
+            await letter.discard()
+        await run
+        await pause(5)
+        assert await clerk.notes() == 1
+
+
+async def test_letters_to_a_missing_agent_do_not_keep_a_tell_from_starting_another(monkeypatch):
+    monkeypatch.setattr(durable_message, "DEAD_BYTES_MAX", 3000)
+    async with VirtualCluster.local(1) as cluster:
+        agents = cluster.hosts["a"].agents
+        with pytest.raises(quorate.Overloaded, match="agents that do not exist"):
+            for _ in range(60):
+                agents.get("gone").tell.jam(TEXT)
+                await pause(1)
+        agents.get(Clerk, "new").tell.note()
+        assert await agents.get(Clerk, "new").notes() == 1
 
 
 async def test_only_tells_that_were_sent_at_most_once_are_pushed_out():
