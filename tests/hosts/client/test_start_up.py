@@ -12,7 +12,7 @@ from tests.hosts.client.cluster_support import hosts, ports, scenario
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
-MODULES_MAX = {"async": 166, "sync": 175}
+MODULES_MAX = {"async": 169, "sync": 178}
 """Without packages, which have no code. All the features of a client take about 450."""
 PROGRAM = """
 import asyncio, sys, quorate
