@@ -21,6 +21,7 @@ value_bytes = 50_000
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("chaos")]
 
 
+@pytest.mark.heavy_if(lambda fault, is_enforced: is_enforced and fault != "isolate the leader")
 @pytest.mark.parametrize("is_enforced", [True, False])
 @pytest.mark.parametrize(
     "fault",

@@ -80,6 +80,7 @@ FORMS = {
 }
 
 
+@pytest.mark.heavy_combinations
 @ON_HOSTS
 @pytest.mark.parametrize(("form", "gap_s"), [*((form, 0.05) for form in FORMS), ("pending", 0)])
 async def test_all_asks_are_handled_in_order(hosts, gap_s, form):
@@ -110,6 +111,7 @@ async def test_the_asks_of_a_client_are_handled_in_order():
         carrier.cancel()
 
 
+@pytest.mark.heavy_combinations
 @ON_HOSTS
 @pytest.mark.parametrize(("cls", "seconds"), [(Document, 20), (Unlimited, 8)])
 async def test_asks_keep_their_order_behind_a_long_turn(hosts, cls, seconds):

@@ -343,7 +343,7 @@ async def generated_deploy(seed):
     assert not is_waiting or [name for name in new if name in old] != old, (old, new)
 
 
-@pytest.mark.heavy_if(lambda seed: seed >= 5)
+@pytest.mark.heavy_if(lambda seed: seed >= 2)
 @pytest.mark.parametrize("seed", range(30))
 def test_a_generated_deploy_repeats_and_skips_no_stage(seed):
     run(generated_deploy(seed))

@@ -203,6 +203,9 @@ def test_ignoring_the_version_is_caught(work, monkeypatch):
         run_scenario(moves_for(work))
 
 
+@pytest.mark.heavy_if(
+    lambda work: work not in ("ask", "child", "stored tell", "version of a schedule")
+)
 @pytest.mark.parametrize("work", WORK)
 async def test_work_for_a_pinned_agent_waits_for_the_deploy(work):
     async with half_deployed(is_pinned=True) as (cluster, a):

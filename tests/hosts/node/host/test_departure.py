@@ -106,6 +106,7 @@ async def watch_departure(size, role, how):
         return kinds, answers, reasons
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("how", ["stop", "leave"])
 @pytest.mark.parametrize(("size", "role"), [(3, "leader"), (3, "follower"), (5, "leader")])
 def test_a_host_is_leaving_from_the_first_moment(size, role, how):
@@ -203,6 +204,7 @@ async def time_hopeless_stop(size, stop, others_hang=False):
         return took_s
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("under_run", [False, True])
 @pytest.mark.parametrize(("size", "others_hang"), [(1, False), (3, False), (3, True), (5, False)])
 def test_a_stop_ends_within_the_sum_of_its_limits(size, others_hang, under_run, monkeypatch):
@@ -217,6 +219,7 @@ def test_injected_bug_a_stop_without_a_deadline_takes_too_long(monkeypatch):
     assert run(time_hopeless_stop(1, quorate.Host.stop)) > LIMIT_S
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize(
     ("load", "name"),
