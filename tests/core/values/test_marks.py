@@ -134,7 +134,6 @@ def test_a_value_comes_back_equal(value, kind):
         ([Status.PAID] * 70_000, list[Status]),
         ([Booking([], (1, 2)), Status.PAID], tuple[Booking, Status]),
     ],
-    ids=lambda part: f"{part!r:.30}",
 )
 def test_an_enum_member_comes_back_equal_or_the_read_raises(value, kind):
     back = read(value, kind)

@@ -74,7 +74,6 @@ PLAIN, ORDER = {"cents": 1}, Order(1)
         (Orders, [PLAIN], [ORDER]),
         (Index[Order], {"a": PLAIN}, {"a": ORDER}),
     ],
-    ids=lambda part: f"{part!r:.40}",
 )
 def test_an_annotation_is_honoured_by_a_read_and_by_a_call(annotation, plain, expected):
     assert typed.read(plain, annotation, "it") == expected
