@@ -37,7 +37,8 @@ def test_a_value_arrives_unchanged_or_is_refused(
         finally:
             await here.agents.stop(name)
         wanted = comparable(codec.decode_value(codec.encode_value(value)))
-        assert [comparable(one) for one in found] == 6 * [wanted]
+        element = comparable(codec.decode_value(codec.recode(value)))  # a CRDT has no tuples
+        assert [comparable(one) for one in found] == [*3 * [wanted], element, *2 * [wanted]]
 
     @seed(12)
     @settings(

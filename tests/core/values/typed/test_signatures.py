@@ -70,10 +70,10 @@ def arrives(method, *args, **kwargs):
 @pytest.mark.parametrize(
     ("method", "args", "kwargs"),
     [
-        (Shop.hidden, (CARD, {"a": [1]}), {"b": Number(1)}),
+        (Shop.hidden, (CARD, ["a", [1]]), {"b": Number(1)}),
         (Shop.partly, ([CARD], {"a": CARD}, Bill(Number(1), "note")), {}),
         (Shop.either, (CARD,), {}),
-        (Shop.either, ({"last4": "1", "more": 2},), {}),
+        (Shop.either, ("id-7",), {}),
         (Shop.marked, ("Ann@EXAMPLE.com", "tabnanny"), {}),
         (Shop.rest, (CARD, ACCOUNT, CARD), {"n": 1, "card": Colour.RED, "means": Colour.BLUE}),
         (Shop.unpacked, (1, CARD), {"card": CARD}),
@@ -90,8 +90,9 @@ def test_the_arguments_arrive_equal(method, args, kwargs):
     [
         (Shop.hidden, (CARD, CARD), "'a': .*'Hidden' does not exist at run time"),
         (Shop.hidden, (CARD, Colour.RED), "'a': .*is a Colour"),
-        (Shop.partly, ([], {}, Bill(Number(1), CARD)), r"'bill': \$\.note is a Card"),
-        (Shop.either, (ACCOUNT,), "is a Account"),
+        (Shop.partly, ([], {}, Bill(Number(1), CARD)), r"'bill': .*'Hidden'.*\$\.note"),
+        (Shop.either, (ACCOUNT,), "'Hidden' does not exist at run time"),
+        (Shop.either, ({"last4": "1", "more": 2},), "'Hidden' does not exist at run time"),
         (Shop.protocol, (CARD,), "is a Card and would come back as a dict"),
         (Shop.rest, (CARD, GoldCard("1")), r"'\*args': .*is a GoldCard"),
     ],
