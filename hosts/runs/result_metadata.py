@@ -19,6 +19,14 @@ class _NotedList(NoteMixin, list[Any]):
     """A plain result on its way to `read_result`. Programs never see it."""
 
 
+class _NotedTuple(NoteMixin, tuple[Any, ...]):
+    """The same for a tuple."""
+
+
+def _noted_copy(plain: Any) -> NoteMixin:
+    return _NotedTuple(plain) if plain.__class__ is tuple else _NotedList(plain)
+
+
 def note_of(value: object) -> str:
     """Return the note of a result, or "" if it has none."""
     return vars(value).get("_note", "") if isinstance(value, NoteMixin) else ""
@@ -27,7 +35,7 @@ def note_of(value: object) -> str:
 def with_note(value: Any, note: str) -> Any:
     """Attach a note to a `NoteMixin` value, or to a copy of a plain result."""
     if note:
-        value = value if isinstance(value, NoteMixin) else _NotedList(plain_value(value))
+        value = value if isinstance(value, NoteMixin) else _noted_copy(plain_value(value))
         vars(value)["_note"] = note
     return value
 
@@ -35,6 +43,6 @@ def with_note(value: Any, note: str) -> Any:
 def read_result(plain: Any, read: Callable[[Any], Any] | None) -> Any:
     """Convert a plain result for the program. Only a `NoteMixin` type keeps the note."""
     if note := note_of(plain):
-        plain = list(plain)
+        plain = tuple(plain) if tuple in plain.__class__.__mro__ else list(plain)
     value = plain_value(plain) if read is None else read(plain)
     return with_note(value, note) if isinstance(value, NoteMixin) else value

@@ -44,7 +44,7 @@ def test_plain_signatures_need_no_conversion(method):
 
 def test_an_unknown_name_affects_only_its_own_parameter():
     signature = signature_of(Shop.unknown, "it")
-    assert signature.read(({"sku": "tea"}, {"a": 1}), {}) == ((Order("tea"), {"a": 1}), {})
+    assert signature.read(({"sku": "tea"}, ["a", 1]), {}) == ((Order("tea"), ["a", 1]), {})
     assert signature.made({"sku": "tea"}) == Order("tea")
 
 

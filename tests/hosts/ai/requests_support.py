@@ -52,4 +52,4 @@ async def pad(reply: Reply) -> Reply:
 
 
 def is_pair(answer):
-    return type(answer) is list and len(answer) == len(answer[1]) == 2
+    return type(answer) in (list, tuple) and len(answer) == len(answer[1]) == 2

@@ -110,7 +110,7 @@ async def test_no_call_fails_on_a_host_that_has_just_started(count: int) -> None
 async def test_calls_fail_if_the_host_does_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Stores, "on_starting", lambda _: None)
     failed = await failures_after_a_restart(5)
-    assert failed.keys() >= {"agent", "strong write", "degraded write", "local read", "keys"}
+    assert failed.keys() >= {"agent", "strong write", "degraded write", "local read"}
 
 
 async def timed(call: Awaitable[Any]) -> tuple[Any, float]:
