@@ -274,7 +274,7 @@ async def test_a_retry_reads_again_only_after_its_last_step(source):
             await run
         await change(host, 2)
         await run.retry()
-        assert (await run, SEEN) == ([1, 2], [1])
+        assert (await run, SEEN) == ((1, 2), [1])
 
 
 @pytest.mark.parametrize("count", [1, 3])
@@ -467,4 +467,4 @@ async def test_a_read_that_a_deploy_adds_takes_no_later_record(monkeypatch):
         CODE["body"] = new
         monkeypatch.setattr("quorate.hosts.runs.replay.body.fingerprint", lambda _: 7)
         await run.send("go")
-        assert await run == [2, 1]
+        assert await run == (2, 1)
