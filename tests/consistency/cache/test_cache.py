@@ -50,7 +50,7 @@ async def test_a_miss_returns_what_a_hit_returns(cluster: CacheHosts, /) -> None
     cases = [
         (load_price, Price(450)),
         (lambda: [load_price()], [{"cents": 450}]),
-        (lambda: {"pair": (1, bytearray(1))}, {"pair": [1, bytes(1)]}),
+        (lambda: {"pair": (1, bytearray(1))}, {"pair": (1, bytes(1))}),
     ]
     for key, (function, expected) in enumerate(cases):
         values = [await cache.get_or_compute(str(key), function) for cache in (a, a, b)]

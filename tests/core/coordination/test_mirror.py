@@ -88,7 +88,7 @@ async def test_no_key_goes_back_and_lost_history_causes_a_reload(cluster, a, b):
         if after and not seen:  # between two pages
             for key, value in (("1", 1), ("2", 1), ("2", 2)):
                 await a.kv.put(key, value)
-        return await b.kv.range(after=after, limit=1)
+        return await b.kv._page("", after, 1, False, "linearizable", None, list)
 
     def watch(cursor):
         changes, waiting = b.kv.watch(after=cursor), []

@@ -24,7 +24,7 @@ class Name(StrEnum):
 
 class Holder(quorate.Agent):
     async def read(self, is_typed):
-        await self.state.put("status", Status.NEW)
+        await self.state.put("status", Status.NEW.value)
         await self.state.get("status", default=Status.NEW, type=Status if is_typed else None)
 
 
@@ -40,7 +40,7 @@ async def correct_program(host):
 def twice(program):
     async def main():
         async with VirtualCluster.local(1) as cluster:
-            await cluster.hosts["a"].kv.put("key", Status.NEW)
+            await cluster.hosts["a"].kv.put("key", Status.NEW.value)  # as 0.5.0 stored the member
             await cluster.hosts["a"].kv.put("counts", Counter("ab"))
             for _ in range(2):
                 await program(cluster.hosts["a"])
@@ -53,7 +53,7 @@ Corner = Enum("Corner", {"FIRST": (0, 0), "LAST": (1, 1)})
 
 
 async def read_back(host, value, default):
-    await host.kv.put("other", value)
+    await host.kv.put("other", value.value)
     return await host.kv.get("other", default=default)
 
 

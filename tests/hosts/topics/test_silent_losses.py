@@ -109,7 +109,6 @@ def test_one_class_does_not_fill_the_room_for_dead_letters_of_another(monkeypatc
         full = [one for one in (await host.health()).problems if one.kind == "dead_letters_full"]
         assert ["Page" in problem.text for problem in full] == [True]
 
-    bug = bug if is_stored or not bug else "agents.messaging.dead_letters.owner_of"
     with injected(monkeypatch, bug, lambda *_: "all"):
         on_host(scenario)
 
