@@ -25,7 +25,7 @@ def test_keys_are_dropped_in_slices_and_none_is_lost(keys_max, monkeypatch):
 
     async def scenario():
         a = cluster.hosts["a"]
-        store = a.store("s", replicas=1)
+        store = a.store("s", replicas=1, consistency="eventual")
         await store.put("k0", 0)
         replica = a.runtime.stores.replica
         keys = [f"k{n}" for n in range(2000) if replica.partition_of("s", f"k{n}") < 16]
@@ -34,7 +34,9 @@ def test_keys_are_dropped_in_slices_and_none_is_lost(keys_max, monkeypatch):
         await a.members.add("b", "b:1")
         await asyncio.sleep(15)  # tidy-ok: virtual time
         assert all(replica.owns("s", key) for key in replica.keys("s"))
-        assert {await b.store("s", replicas=1).get(key) for key in keys} == {1}
+        assert {
+            await b.store("s", replicas=1, consistency="eventual").get(key) for key in keys
+        } == {1}
         assert (max(sizes) <= 2) == (keys_max == 2)
 
     run(cluster, scenario())

@@ -17,6 +17,7 @@ from quorate.consistency.crdt.limits import MAP_DEPTH_MAX
 from quorate.consistency.store.rpc import packed, unpacked
 from quorate.core.errors import LimitExceeded
 from quorate.core.values import codec
+from quorate.core.values.typed.serialize import with_lists
 from tests.consistency.store.conftest import StoreCluster
 from tests.core.values.any_value import VALUES, comparable
 
@@ -221,4 +222,4 @@ def test_an_operation_that_is_sent_to_an_owner_fits_a_message(args: list[Any]) -
         {"type": "call", "args": ["s", "k", [1], ["op", "or_map", "update", sent]]}
     )
     _, _, _, call = codec.loads(message)["args"]
-    assert comparable(unpacked(call[3])) == comparable(args)
+    assert comparable(with_lists(unpacked(call[3]))) == comparable(with_lists(args))

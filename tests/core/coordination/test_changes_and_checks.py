@@ -69,8 +69,8 @@ async def test_the_copies_of_a_host_share_their_reads(cluster, a, b, c):
     for number in range(20):
         copies.append(await a.kv.follow(f"config/{number}"))
         await pause(number % 2 * 0.3)
-    read_range = a.kv.range
-    a.kv.range = lambda *args, **options: reads.append(1) or read_range(*args, **options)
+    read_page = a.kv._page
+    a.kv._page = lambda *args: reads.append(1) or read_page(*args)
     copies.pop(0).close()
     for _ in range(20):
         await pause(1)

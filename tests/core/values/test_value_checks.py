@@ -16,6 +16,7 @@ from hypothesis import given, settings
 
 from quorate.core.errors import Unreadable, UsageError
 from quorate.core.values import codec
+from quorate.core.values.typed.serialize import with_lists
 from quorate.core.values.value_checks import VALUE_DEPTH_MAX, check_size
 from tests.amounts import amount
 from tests.core.values.any_value import VALUES, comparable, nested
@@ -74,13 +75,13 @@ def test_an_accepted_value_round_trips(value: object) -> None:
 @given(VALUES)
 @settings(max_examples=300, deadline=None, derandomize=True)
 def test_a_host_of_the_released_version_reads_what_is_taken(value: object) -> None:
-    """It knows fewer levels and nothing of minus zero, for which it reads zero."""
+    """It knows fewer levels and nothing of tuples or of minus zero, which it reads as zero."""
     try:
         data = codec.encode_value(value)
     except UsageError:
         return
     found = codec.loads(data, depth_max=VALUE_DEPTH_MAX)
-    assert comparable(found) == comparable(value) or "Decimal('-0" in repr(value)
+    assert comparable(found) == comparable(with_lists(value)) or "Decimal('-0" in repr(value)
 
 
 @pytest.mark.parametrize(
@@ -128,7 +129,7 @@ def test_a_value_that_cannot_round_trip_is_refused_with_its_path(value: object, 
 @pytest.mark.parametrize(
     ("value", "plain"),
     [
-        ((1, (2,)), [1, [2]]),
+        ((1, (2,)),) * 2,
         (bytearray(b"x"), b"x"),
         (Mode.ON, 1),
         ([Name.ANN], ["ann"]),

@@ -107,7 +107,7 @@ def test_plain_types_have_no_reader(wanted):
     assert typed.reader(wanted) is None
 
 
-@pytest.mark.parametrize("wanted", [Odd, list[Odd], Odd | None, "x", 3])
+@pytest.mark.parametrize("wanted", [Odd, list[Odd], Odd | None, 3])
 def test_unknown_types_pass_plain_values_only(wanted):
     reader = typed.reader(wanted)
     assert reader({"a": [1]}) == {"a": [1]}
