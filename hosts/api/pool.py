@@ -175,7 +175,7 @@ class _Route:
             load[name] -= 1
 
 
-class _OneMember(_Route):
+class _StrictRoute(_Route):
     _is_strict = True
 
 
@@ -279,7 +279,7 @@ class Pool[A: Agent](Blueprint, Agent):
         Returns:
             A proxy for the key's member.
         """
-        return cast(A, _OneMember(self._members, str(key), {}))
+        return cast(A, _StrictRoute(self._members, str(key), {}))
 
     def prefer(self, key: str) -> A:
         """Route calls like `at`, but to another member while the key's is overloaded or down.

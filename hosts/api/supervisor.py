@@ -60,7 +60,7 @@ POOL_RESTARTS_MAX: Final = 5
 PLAN: Final = "plan"
 """The state key of the plan that has replaced the one in `args`."""
 IN_PLACE: Final = "in_place"
-"""The state key of the pending restarts in place: child -> `_InPlace`."""
+"""The state key of the pending restarts in place: child -> `_RestartInPlace`."""
 
 
 class Child:
@@ -100,7 +100,7 @@ class _Restart(NamedTuple):
     """Starts that lost their host. Other work may be the cause, so they are counted separately."""
 
 
-class _InPlace(NamedTuple):
+class _RestartInPlace(NamedTuple):
     """A child that is to be restarted with its life and state."""
 
     epoch: int
@@ -274,7 +274,7 @@ class Keeper(Agent):
         waiting = {name: from_fields(_Restart, one) for name, one in stored.items()}
         before = dict(waiting)
         stored = await self.state.get(IN_PLACE, default={})
-        in_place = {name: from_fields(_InPlace, one) for name, one in stored.items()}
+        in_place = {name: from_fields(_RestartInPlace, one) for name, one in stored.items()}
         in_place_before = dict(in_place)
         try:
             await self._count_deaths(lives, waiting, in_place)
@@ -338,7 +338,7 @@ class Keeper(Agent):
         return self._due_ms(self._backoff_s(restarts)) if "retry" in self._rules else 0
 
     def _add_siblings(
-        self, name: str, lives: dict[str, int], in_place: dict[str, _InPlace]
+        self, name: str, lives: dict[str, int], in_place: dict[str, _RestartInPlace]
     ) -> None:
         """Plan the restarts of the running children that the strategy restarts with `name`."""
         strategy = self._rules["strategy"]
@@ -347,11 +347,14 @@ class Keeper(Agent):
         names = list(self._plan())
         for other in names[0 if strategy == "one_for_all" else names.index(name) :]:
             record = self._mine(other) if other in lives else None
-            if record is not None and not in_place.get(other, _InPlace(0)).failures:
-                in_place[other] = _InPlace(record.epoch)
+            if record is not None and not in_place.get(other, _RestartInPlace(0)).failures:
+                in_place[other] = _RestartInPlace(record.epoch)
 
     async def _count_deaths(
-        self, lives: dict[str, int], waiting: dict[str, _Restart], in_place: dict[str, _InPlace]
+        self,
+        lives: dict[str, int],
+        waiting: dict[str, _Restart],
+        in_place: dict[str, _RestartInPlace],
     ) -> None:
         names = list(self._plan())
         dead = [name for name in names if name in lives and not self._is_alive(name, lives[name])]
@@ -365,13 +368,15 @@ class Keeper(Agent):
                 waiting[name] = _Restart(due_ms)
         self._add_siblings(dead[0], lives, in_place)
 
-    async def _count_failures(self, lives: dict[str, int], in_place: dict[str, _InPlace]) -> None:
+    async def _count_failures(
+        self, lives: dict[str, int], in_place: dict[str, _RestartInPlace]
+    ) -> None:
         """Plan the restart of each child that is newly marked as failed, or leave it failed."""
         restarts: int | None = None  # children that fail together count once, like deaths
         for name in self._plan():
             if name not in lives or (record := self._mine(name)) is None:
                 continue
-            last = in_place.get(name, _InPlace(0))
+            last = in_place.get(name, _RestartInPlace(0))
             if last.is_given_up:
                 if record.status == "placed" and not last_pause(self._group, record):
                     del in_place[name]  # a call or an operator has restarted it
@@ -389,7 +394,7 @@ class Keeper(Agent):
                 continue
             self._add_siblings(name, lives, in_place)
             due_ms = self._restart_due_ms(restarts)
-            in_place[name] = _InPlace(record.epoch, due_ms, last.failures + 1)
+            in_place[name] = _RestartInPlace(record.epoch, due_ms, last.failures + 1)
 
     def _in_a_row_max(self) -> int:
         """Slow attempts or a long backoff may never fill the window, so this limits them too."""
@@ -405,7 +410,10 @@ class Keeper(Agent):
                 waiting[name] = counted._replace(life=record.life)
 
     async def _restart(
-        self, lives: dict[str, int], waiting: dict[str, _Restart], in_place: dict[str, _InPlace]
+        self,
+        lives: dict[str, int],
+        waiting: dict[str, _Restart],
+        in_place: dict[str, _RestartInPlace],
     ) -> None:
         failed = partial(self._group.error_log.failed, is_pending=lambda: self._activation.alive)
         try:
@@ -465,7 +473,7 @@ class Keeper(Agent):
         await self.state.put("restarts", [*times, now])
         return len(times) + 1
 
-    async def _restart_in_place(self, name: str, restart: _InPlace) -> bool:
+    async def _restart_in_place(self, name: str, restart: _RestartInPlace) -> bool:
         """Restart a child, and the tree below it. Returns whether the child is running again."""
         if restart.is_given_up or restart.due_ms > self._group.time.now_ms():
             return False
@@ -485,12 +493,15 @@ class Keeper(Agent):
         stored: dict[str, list[Any]] = await self.state.get(IN_PLACE, default={})
         for name in await self.state.get("lives", default={}):
             if (record := self._mine(name)) is not None:
-                stored.setdefault(name, list(_InPlace(record.epoch)))
+                stored.setdefault(name, list(_RestartInPlace(record.epoch)))
         await self.state.put(IN_PLACE, stored)
         await self._check_children()
 
     async def _start_due(
-        self, lives: dict[str, int], waiting: Mapping[str, _Restart], in_place: dict[str, _InPlace]
+        self,
+        lives: dict[str, int],
+        waiting: Mapping[str, _Restart],
+        in_place: dict[str, _RestartInPlace],
     ) -> dict[str, QuorateError]:
         """Start the missing children and make the restarts in place, in the order of the plan.
 

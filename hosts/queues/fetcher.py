@@ -23,7 +23,7 @@ from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS
 from quorate.core.system.tasks import resolve, settle, start_task
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.worker_messages import CALL_S, Report, Source, Turn, View, size_of
-from quorate.hosts.workers.crash_gate import Place
+from quorate.hosts.workers.crash_gate import GateTicket
 
 LAST_CALL_S: Final = 1.0
 CONFIRM_S: Final = 0.1
@@ -49,8 +49,10 @@ class Process(Protocol):
         self, queue: str, reports: Sequence[Report], take: Take, *, on_full: Callable[[], None]
     ) -> list[View]: ...
     async def report(self, queue: str, id_: str, token: int, verdict: tuple[Verb, Any]) -> None: ...
-    def enter(self) -> Place: ...
-    def hand_back(self, queue: str, jobs: Sequence[Any], place: Place | None = None) -> object: ...
+    def enter(self) -> GateTicket: ...
+    def hand_back(
+        self, queue: str, jobs: Sequence[Any], ticket: GateTicket | None = None
+    ) -> object: ...
 
 
 @dataclass(eq=False, repr=False)
@@ -76,7 +78,7 @@ class JobFetcher:
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[asyncio.Future[View | None], object] = {}
         """With a capacity, each value is the task that waits."""
-        self._unsent: deque[tuple[Report, Place]] = deque()
+        self._unsent: deque[tuple[Report, GateTicket]] = deque()
         self._confirmed: asyncio.Future[None] | None = None
         """Done when the reports in `_unsent` are confirmed."""
         self._woken: asyncio.Future[int | None] | None = None
@@ -110,13 +112,13 @@ class JobFetcher:
                 self.wake()
             raise
 
-    def post(self, report: Report, place: Place) -> asyncio.Future[None]:
-        """Send a report with the next request, and leave `place` when it is confirmed.
+    def post(self, report: Report, ticket: GateTicket) -> asyncio.Future[None]:
+        """Send a report with the next request, and leave `ticket` when it is confirmed.
 
         Returns:
             A future that is then done. Reports share it, so it must not be cancelled.
         """
-        self._unsent.append((report, place))
+        self._unsent.append((report, ticket))
         if report[2] == "decline":
             self._head_start_until = self._loop.time() + 2 * DECLINED_MAX_S
         if self._confirmed is None:
@@ -180,8 +182,8 @@ class JobFetcher:
             self._capacity.wake_next()
         for waiter in self._waiting:
             waiter.cancel()
-        for _, place in self._unsent:
-            place.leave()
+        for _, ticket in self._unsent:
+            ticket.leave()
         resolve(self._confirmed)
 
     def _idle_slots(self) -> int:
@@ -279,7 +281,7 @@ class JobFetcher:
         finally:
             resolve(confirmed)
 
-    async def _exchange(self, sent: list[tuple[Report, Place]], mode: int) -> None:
+    async def _exchange(self, sent: list[tuple[Report, GateTicket]], mode: int) -> None:
         # A worker's next job starts only after its last report, so that a crash cannot blame both.
         workers = self._workers
         count = 0 if sent and self._unsent else self._jobs_to_ask()
@@ -301,8 +303,8 @@ class JobFetcher:
                 reservation.leave()
             raise
         finally:
-            for _, place in sent:
-                place.leave()
+            for _, ticket in sent:
+                ticket.leave()
             if capacity:
                 capacity.requested -= count
                 capacity.wake_next()
@@ -321,7 +323,7 @@ class JobFetcher:
                 started.add(report[0])
                 self._workers.spawn(send(*report))
 
-    def _hand_out(self, jobs: list[View], reservation: Place | None) -> None:
+    def _hand_out(self, jobs: list[View], reservation: GateTicket | None) -> None:
         """Hand out ordinary jobs first, so that a suspect sees them but not `reservation`."""
         pairs = list(
             zip((future for future in self._waiting if not future.done()), jobs, strict=False)

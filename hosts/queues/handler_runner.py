@@ -40,7 +40,7 @@ from quorate.hosts.user_code.call_user_code import abandoned_threads, call_funct
 from quorate.hosts.user_code.failures import failure_text
 from quorate.hosts.user_code.remote_errors import class_name
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
-from quorate.hosts.workers.crash_gate import Place
+from quorate.hosts.workers.crash_gate import GateTicket
 from quorate.hosts.workers.departure import CLEAN_UP_S
 from quorate.hosts.workers.doubt_records import DOUBTS
 
@@ -132,7 +132,7 @@ class _Attempt:
 
     job: Job[Any]
     stage: Stage
-    place: Place
+    ticket: GateTicket
     ended: asyncio.Future[None]
     renew_at: float
     renewing: asyncio.Task[None] | None = None
@@ -208,24 +208,24 @@ class Worker:
                 taken = await workers.take(queue, terms, alone_s, capacity=capacity)
                 del self._idle[me]
                 assert taken is not None
-                view, place = taken
+                view, ticket = taken
                 job = _Job(self._ref, view)
                 try:
                     if len(data := view["data"]) == REFERENCE_BYTES and is_reference(data):
-                        verdict, threads = await self._do_large(job, stage, view, place)
+                        verdict, threads = await self._do_large(job, stage, view, ticket)
                     else:
-                        verdict, threads = await self._do(job, stage, view, place)
+                        verdict, threads = await self._do(job, stage, view, ticket)
                     if verdict[0] == "finish" and len(verdict[1]) > VALUE_BYTES_MAX:
                         verdict = await self._upload(job, verdict[1])
                     # Full disks can refuse a larger result, which must not hold up the fetcher.
                     if threads or (verdict[0] == "finish" and len(verdict[1]) > SMALL_BYTES):
                         await self._report_alone(job, verdict, threads, me)
-                        place.leave()
+                        ticket.leave()
                     else:  # the report and the request for the next job share a command
                         fetcher = workers.fetcher(queue, terms, capacity)
-                        reported = fetcher.post((job.id, job.token, *verdict), place)
+                        reported = fetcher.post((job.id, job.token, *verdict), ticket)
                 except BaseException:
-                    place.leave()
+                    ticket.leave()
                     raise
                 if self._last_errors and (job.id, job.token) in self._last_errors:
                     await self._log_last_attempt(job, reported)
@@ -270,7 +270,7 @@ class Worker:
             await asyncio.wait(threads)
 
     async def _do_large(
-        self, job: Job[Any], stage: Stage, view: View, place: Place
+        self, job: Job[Any], stage: Stage, view: View, ticket: GateTicket
     ) -> tuple[Verdict, list[asyncio.Future[None]]]:
         """Like `_do`, for a job whose value must be loaded first."""
         try:
@@ -280,7 +280,7 @@ class Worker:
             return self._decline(job, error), []
         if self._is_stopping:
             return ("release", None), []
-        return await self._do(_Job(self._ref, view), stage, view, place)
+        return await self._do(_Job(self._ref, view), stage, view, ticket)
 
     async def _upload(self, job: Job[Any], result: bytes) -> Verdict:
         """Upload a large result, and return the report that refers to it."""
@@ -312,7 +312,7 @@ class Worker:
             renewing.cancel()
 
     async def _do(
-        self, job: Job[Any], stage: Stage, view: View, place: Place
+        self, job: Job[Any], stage: Stage, view: View, ticket: GateTicket
     ) -> tuple[Verdict, list[asyncio.Future[None]]]:
         """Make one attempt. Return its report, and a future for each thread that still runs."""
         try:
@@ -321,7 +321,7 @@ class Worker:
             return self._decline(job, error), []
         loop = self._loop
         renew_at = loop.time() + self._limits.ttl_s / 3
-        attempt = _Attempt(job, stage, place, loop.create_future(), renew_at)
+        attempt = _Attempt(job, stage, ticket, loop.create_future(), renew_at)
         with abandoned_threads() as threads:
             work = start_task(loop, self._call(attempt, value))
         self._attempts[attempt] = None
@@ -364,7 +364,7 @@ class Worker:
         work_id = work_of(self._ref.name, view)
         work = RetriedAttempt(work_id, self._ref.transport, view.get(DOUBTS, b""))
         work.is_over = "put_us" not in view
-        work.place = attempt.place
+        work.ticket = attempt.ticket
         current_caller.set(work)
         acting_instance.set(None)  # a job is fenced by its token, whoever started its worker
         begin_background(self._ref.transport.rng, timeout_s)

@@ -20,7 +20,7 @@ from quorate.hosts.queues.consumers import ConsumerRegistry
 from quorate.hosts.queues.fetcher import JobFetcher
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.queues.worker_messages import CALL_S, Report, Source, View
-from quorate.hosts.workers.crash_gate import CrashGate, Place
+from quorate.hosts.workers.crash_gate import CrashGate, GateTicket
 
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
@@ -51,7 +51,7 @@ class WorkerHandle(Protocol):
 
 
 class _HeldJob(NamedTuple):
-    place: Place
+    ticket: GateTicket
     ttl_s: float
     expiry: asyncio.TimerHandle
 
@@ -147,9 +147,9 @@ class Workers:
         """Return whether this process may start jobs."""
         return self.is_taking() and not self._gate.closed_s(_KIND)
 
-    def enter(self) -> Place:
+    def enter(self) -> GateTicket:
         """Make a suspect job wait for an ordinary one, from before its claim until its end."""
-        return self._gate.enter(Place(self._gate, _KIND))
+        return self._gate.enter(GateTicket(self._gate, _KIND))
 
     async def take(
         self,
@@ -159,7 +159,7 @@ class Workers:
         *,
         wait: bool = True,
         capacity: Capacity | None = None,
-    ) -> tuple[View, Place] | None:
+    ) -> tuple[View, GateTicket] | None:
         """Take a job for this process.
 
         Args:
@@ -170,7 +170,7 @@ class Workers:
             capacity: A limit that the job counts against, until the calling task takes again.
 
         Returns:
-            The job, and its place, which the caller must leave when the job has ended.
+            The job, and its ticket, which the caller must leave when the job has ended.
         """
         gate = self._gate
         while True:
@@ -184,48 +184,50 @@ class Workers:
             if job is None:
                 continue
             if not job.get("deaths"):
-                place = self.enter()
-                gate.start(place, alone_s)
-                return job, place
+                ticket = self.enter()
+                gate.start(ticket, alone_s)
+                return job, ticket
             if not self.is_open():
                 self.hand_back(queue, [job])
                 continue
-            place = gate.enter(Place(gate, _KIND, job["deaths"]), is_isolated=job["is_suspect"])
+            ticket = gate.enter(
+                GateTicket(gate, _KIND, job["deaths"]), is_isolated=job["is_suspect"]
+            )
             admitted = None
             try:
-                admitted = await self._admit(queue, terms, job, place, alone_s)
+                admitted = await self._admit(queue, terms, job, ticket, alone_s)
             finally:
                 if admitted is None:
-                    place.leave()
+                    ticket.leave()
             if admitted is not None:
-                return admitted, place
+                return admitted, ticket
 
     async def _admit(
-        self, queue: str, terms: Take, job: View, place: Place, alone_s: float
+        self, queue: str, terms: Take, job: View, ticket: GateTicket, alone_s: float
     ) -> View | None:
         """Isolate a job whose worker has died before, and only then let its attempt count.
 
         The job is handed back while it has to wait. Returns None if it went elsewhere meanwhile.
         """
         gate = self._gate
-        is_alone = not (job["is_suspect"] and gate.shared_s(place))
+        is_alone = not (job["is_suspect"] and gate.shared_s(ticket))
         named = terms._replace(id=job["id"], confirm=job_commands.CONFIRM_NONE)
-        if is_alone and gate.try_keep_apart(place):
-            gate.start(place, alone_s)
+        if is_alone and gate.try_keep_apart(ticket):
+            gate.start(ticket, alone_s)
             try:
                 return await self.take_now(queue, named._replace(revision=job["token"]))
             except asyncio.CancelledError:
                 self.hand_back(queue, [job])
                 raise
         await shield(self.hand_back(queue, [job]))
-        while not is_alone and not await gate.wait(lambda: gate.shared_s(place), SUSPECT_POLL_S):
+        while not is_alone and not await gate.wait(lambda: gate.shared_s(ticket), SUSPECT_POLL_S):
             if await self._still_waiting(queue, job) is None:
                 return None
         if self.is_taking():
-            await gate.keep_apart(place)
+            await gate.keep_apart(ticket)
         if not self.is_taking() or (now := await self._still_waiting(queue, job)) is None:
             return None
-        gate.start(place, alone_s)
+        gate.start(ticket, alone_s)
         return await self.take_now(queue, named._replace(revision=now["revision"]))
 
     async def _still_waiting(self, queue: str, job: View) -> View | None:
@@ -255,11 +257,11 @@ class Workers:
         terms = self.terms(0, ttl_s)
         alone_s = ttl_s * BY_HAND_ALONE_RATIO
         while (taken := await self.take(queue, terms, alone_s, wait=wait)) is not None:
-            job, place = taken
+            job, ticket = taken
             if self.is_taking():
-                self._hold((queue, job["id"], job["token"]), place, ttl_s)
+                self._hold((queue, job["id"], job["token"]), ticket, ttl_s)
                 return job
-            self.hand_back(queue, [job], place)
+            self.hand_back(queue, [job], ticket)
         return None
 
     async def take_for_other(
@@ -316,12 +318,12 @@ class Workers:
         return self.source.exchange(left_s, queue, reports, take)
 
     def hand_back(
-        self, queue: str, jobs: Sequence[Any], place: Place | None = None
+        self, queue: str, jobs: Sequence[Any], ticket: GateTicket | None = None
     ) -> asyncio.Task[None]:
-        """Release jobs that were not started, and then leave `place`."""
-        return self.spawn(self._release(queue, jobs, place))
+        """Release jobs that were not started, and then leave `ticket`."""
+        return self.spawn(self._release(queue, jobs, ticket))
 
-    async def _release(self, queue: str, jobs: Sequence[View], place: Place | None) -> None:
+    async def _release(self, queue: str, jobs: Sequence[View], ticket: GateTicket | None) -> None:
         reports: list[Report] = [(job["id"], job["token"], "release", None) for job in jobs]
         try:
             await with_retries(
@@ -330,8 +332,8 @@ class Workers:
                 lambda: self.send(CALL_S, queue, reports, None),
             )
         finally:
-            if place is not None:
-                place.leave()
+            if ticket is not None:
+                ticket.leave()
 
     async def _hand_back_later(self, queue: str, taking: asyncio.Task[list[View]]) -> None:
         with suppress(QuorateError):
@@ -355,18 +357,18 @@ class Workers:
             self._transport.error_log, f"the update of a job of queue {queue!r}", attempt
         )
 
-    def _hold(self, key: tuple[str, str, int], place: Place, ttl_s: float) -> None:
+    def _hold(self, key: tuple[str, str, int], ticket: GateTicket, ttl_s: float) -> None:
         expiry = asyncio.get_running_loop().call_later(ttl_s, self.on_settled, *key, "release")
-        self._held[key] = _HeldJob(place, ttl_s, expiry)
+        self._held[key] = _HeldJob(ticket, ttl_s, expiry)
 
     def on_settled(self, queue: str, id_: str, token: int, verb: Verb) -> None:
         """Record that the program ended or extended a job of `take()`."""
         if (held := self._held.pop((queue, id_, token), None)) is not None:
             held.expiry.cancel()
             if verb == "extend":
-                self._hold((queue, id_, token), held.place, held.ttl_s)
+                self._hold((queue, id_, token), held.ticket, held.ttl_s)
             else:
-                held.place.leave()
+                held.ticket.leave()
 
     # --- running and stopping ---------------------------------------------------------------------
 

@@ -36,7 +36,7 @@ ROUND_BYTES: Final = 2 << 20
 """The limits of one round, after which the job yields to the event loop."""
 
 
-class Guarded(NamedTuple):
+class ConditionalWrite(NamedTuple):
     """A write of a `Step`, with a further condition of its transaction."""
 
     condition: Command
@@ -45,7 +45,7 @@ class Guarded(NamedTuple):
 
 def size_of(write: Command | rows.Stored) -> int:
     """Return the approximate size of a write in a command, in bytes."""
-    if isinstance(write, Guarded):
+    if isinstance(write, ConditionalWrite):
         return size_of(write.write)
     if isinstance(write, rows.Pack):
         carried = codec.dumps(write.carried) if any(write.carried) else b""
@@ -202,7 +202,7 @@ class BackgroundWork:
                 if isinstance(one, rows.Stored):
                     batch.append(rows.put_message(one._replace(slot=slot), self.unique()))
                     slot += len(one.subjects)
-                elif isinstance(one, Guarded):
+                elif isinstance(one, ConditionalWrite):
                     conditions[-1].append(one.condition)
                     batch.append(one.write)
                 else:

@@ -22,7 +22,7 @@ from quorate.hosts.topics import dead_letters, rows
 from quorate.hosts.topics.background import BackgroundWork
 from quorate.hosts.topics.group_index import GroupIndex
 from quorate.hosts.topics.message_index import CHECK_ENTRIES, Log, Logs
-from quorate.hosts.topics.unfinished import RoutedMessages, UnreadMessages, Usage
+from quorate.hosts.topics.unfinished import RoutedBacklog, RoutedMessages, UnreadMessages
 
 WARNING_SHARE: Final = 0.5
 FULL_SHARE: Final = 1
@@ -69,7 +69,7 @@ class Backlog(NamedTuple):
 
 
 @dataclass
-class Measurement:
+class MeasuredBacklog:
     """What a topic's consumers have not finished. It is valid until the next `await`."""
 
     log: Log
@@ -94,7 +94,7 @@ class _Group:
     index: GroupIndex = field(compare=False)
 
 
-class _Part(NamedTuple):
+class _GroupBacklog(NamedTuple):
     """Some unfinished messages of one group."""
 
     share: float
@@ -177,7 +177,7 @@ class Backlogs:
         if self._group.leads:
             await self.record(topic, await self.measure(topic))
 
-    async def record(self, topic: str, measured: Measurement) -> None:
+    async def record(self, topic: str, measured: MeasuredBacklog) -> None:
         """Update the rows when a backlog crosses a multiple of half a limit, or becomes old."""
         machine = self._group.machine
         since_ms = self._background.now_ms() - rows.KEPT["ttl"] * 1000
@@ -214,7 +214,9 @@ class Backlogs:
         prefix = rows.key_of(kind, topic, "")
         return bool(self._group.machine.kv_range(prefix=prefix, ns=rows.NAMESPACE, limit=1))
 
-    async def _routed_backlog(self, topic: str, measured: Measurement, since_ms: float) -> Backlog:
+    async def _routed_backlog(
+        self, topic: str, measured: MeasuredBacklog, since_ms: float
+    ) -> Backlog:
         """Return the backlog of the handlers, and add their oldest message to `measured`.
 
         No limit drops that backlog, so a small one does not apply.
@@ -224,7 +226,7 @@ class Backlogs:
         options = rows.options_of(self._group.machine, topic)
         limits = {name: max(limit, options[name]) for name, limit in rows.KEPT.items()}
 
-        def small_bound() -> Usage | None:
+        def small_bound() -> RoutedBacklog | None:
             bound = self.routed.upper_bound(topic)
             is_recent = bound is not None and bound.oldest[0] > since_ms
             return (
@@ -244,7 +246,7 @@ class Backlogs:
             measured.oldest["routed"] = usage.oldest
         return backlog
 
-    async def measure(self, topic: str) -> Measurement:
+    async def measure(self, topic: str) -> MeasuredBacklog:
         """Find what the consumer groups need. Skip that for a topic far below its limits."""
         log = await self._logs.of(topic)
         limits = default_limits(self._group.machine, topic)
@@ -253,13 +255,13 @@ class Backlogs:
         is_old = bool(log.entries) and log.entries[0].at_ms <= since_ms
         if topic == rows.OWN_TOPIC or not (is_near or is_old or self._has(rows.COPY, topic)):
             self._caches.pop(log, None)
-            return Measurement(log, keep_from=0)
+            return MeasuredBacklog(log, keep_from=0)
         while True:
             if measured := await self._try_measure(topic):
                 return measured
             await asyncio.sleep(0)
 
-    async def _try_measure(self, topic: str) -> Measurement | None:
+    async def _try_measure(self, topic: str) -> MeasuredBacklog | None:
         """Do a bounded part of the search. Return None if it is not complete."""
         machine = self._group.machine
         newest_key = rows.key_of(rows.NEWEST_GROUP, topic)
@@ -295,7 +297,7 @@ class Backlogs:
         cache.unread.remove_read(log, handed_out)
         if not self._update_claimed(log, cache, groups):
             return None
-        measured = Measurement(log, unread=cache.unread.sizes, claimed=cache.claimed)
+        measured = MeasuredBacklog(log, unread=cache.unread.sizes, claimed=cache.claimed)
         self._add_unread(topic, measured, cache.unread, groups, slowest)
         self._add_dead(topic, measured, groups)
         return measured
@@ -331,7 +333,7 @@ class Backlogs:
     def _add_unread(
         self,
         topic: str,
-        measured: Measurement,
+        measured: MeasuredBacklog,
         unread: UnreadMessages,
         groups: list[_Group],
         slowest: dict[str, _Group],
@@ -340,7 +342,7 @@ class Backlogs:
         log = measured.log
         limits = default_limits(self._group.machine, topic)
         parts = [
-            _Part(
+            _GroupBacklog(
                 _share(limits, len(positions), unread.size_bytes[patterns]),
                 positions[0],
                 min(slowest[pattern] for pattern in patterns),
@@ -351,7 +353,9 @@ class Backlogs:
         for group in groups:
             if claims := group.index.claims:
                 size_bytes = sum(filter(None, map(measured.claimed.get, claims)))
-                parts.append(_Part(_share(limits, len(claims), size_bytes), min(claims), group))
+                parts.append(
+                    _GroupBacklog(_share(limits, len(claims), size_bytes), min(claims), group)
+                )
         if not parts:
             return
         if "ttl" in limits:
@@ -379,7 +383,7 @@ class Backlogs:
                     yield position, group
                     break
 
-    def _add_dead(self, topic: str, measured: Measurement, groups: list[_Group]) -> None:
+    def _add_dead(self, topic: str, measured: MeasuredBacklog, groups: list[_Group]) -> None:
         """Add the dead letters, for which each group has a limit of its own."""
         set_bytes = rows.get(self._group.machine, rows.key_of(rows.OPTION, topic, "bytes_max"), 0)
         limit_bytes = max(durable_message.DEAD_BYTES_MAX, set_bytes)

@@ -22,7 +22,7 @@ from quorate.core.system.clock import Timer
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.rows import Row
-from quorate.hosts.workers.crash_gate import CrashGate, Place
+from quorate.hosts.workers.crash_gate import CrashGate, GateTicket
 from quorate.hosts.workers.departure import CLEAN_UP_S
 
 ALONE_S: Final = 5.0
@@ -73,8 +73,8 @@ class Process:
         self.transport = transport
         self.loop = loop
         self.gate = gate
-        self.suspects: dict[str, tuple[int, float, Place]] = {}
-        """Group -> the position of the suspect that it runs here, its start, and its place."""
+        self.suspects: dict[str, tuple[int, float, GateTicket]] = {}
+        """Group -> the position of the suspect that it runs here, its start, and its ticket."""
 
     def suspect_wait_s(self) -> float:
         """Return for how long the gate keeps a suspect message waiting."""
@@ -83,10 +83,10 @@ class Process:
     def start_suspect(self, group: str, position: int, attempts: int, age_s: float = 0.0) -> None:
         """Record that a suspect runs. Check `suspect_wait_s` first."""
         self.end_suspect(group)
-        place = self.gate.enter(Place(self.gate, _KIND, attempts or 1), is_isolated=True)
-        self.gate.try_keep_apart(place)
-        self.gate.start(place, SUSPECT_S - age_s)
-        self.suspects[group] = position, self.transport.clock.monotonic() - age_s, place
+        ticket = self.gate.enter(GateTicket(self.gate, _KIND, attempts or 1), is_isolated=True)
+        self.gate.try_keep_apart(ticket)
+        self.gate.start(ticket, SUSPECT_S - age_s)
+        self.suspects[group] = position, self.transport.clock.monotonic() - age_s, ticket
 
     def end_suspect(self, group: str) -> None:
         if suspect := self.suspects.pop(group, None):
@@ -203,8 +203,8 @@ class Consumers(ABC):
         if self._batch_timer is not None:
             self.end_batch()
 
-    def place_of(self, position: int) -> Place | None:
-        """Return the place of a message at the gate, if it is a suspect."""
+    def ticket_of(self, position: int) -> GateTicket | None:
+        """Return the ticket of a message at the gate, if it is a suspect."""
         suspect = self.process.suspects.get(self._id)
         return suspect[2] if suspect and suspect[0] == position else None
 

@@ -160,7 +160,7 @@ class Member:
         doubts = row.carried.pop(DOUBTS, b"") if row.carried else b""
         work = RetriedAttempt(work_id, self._transport, doubts)
         work.is_over = not row.group_revision
-        work.place = self._share.place_of(self._position)
+        work.ticket = self._share.ticket_of(self._position)
         try:
             with tracing.resumed(row.carried, f"topic {row.topic}"):
                 async with limit:

@@ -19,11 +19,11 @@ from quorate.core.machine.patterns import Pattern
 from quorate.core.telemetry.usage_warnings import warn_once
 from quorate.hosts.agents.model.transactions import same_revision
 from quorate.hosts.topics import rows
-from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork, Guarded, Step
+from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork, ConditionalWrite, Step
 from quorate.hosts.topics.backlog import (
     WARNING_SHARE,
     Backlogs,
-    Measurement,
+    MeasuredBacklog,
     default_limits,
     is_protected,
 )
@@ -128,7 +128,7 @@ class Retention:
                 rest = cast("rows.Pack", rows.read_stored(record.value)).with_only(staying[key])
                 # Below the floor, the floor does not show that another host has dropped the pack.
                 unchanged = same_revision(record, rows.NAMESPACE)
-                write = Guarded(unchanged, rows.put_message(rest, key.rpartition("*")[2]))
+                write = ConditionalWrite(unchanged, rows.put_message(rest, key.rpartition("*")[2]))
             steps.append((max(floor, position), [write]))
         names = await self._tell_groups(topic, going)
         await self._background.advance(
@@ -136,7 +136,7 @@ class Retention:
         )
         return names
 
-    def _over(self, topic: str, measured: Measurement) -> tuple[list[Entry], float]:
+    def _over(self, topic: str, measured: MeasuredBacklog) -> tuple[list[Entry], float]:
         """Return the first entries that the limits drop, and when the next one expires."""
         log = measured.log
         options = rows.options_of(self._group.machine, topic)

@@ -72,7 +72,7 @@ class UnreadMessages:
                 del self.positions[patterns], self.size_bytes[patterns]
 
 
-class Usage(NamedTuple):
+class RoutedBacklog(NamedTuple):
     """The size of some messages, and an agent that has one of them."""
 
     messages: int = 0
@@ -91,35 +91,35 @@ class RoutedMessages:
 
     def __init__(self, group: Group) -> None:
         self._group = group
-        self._scanned: dict[str, Usage] | None = None
+        self._scanned: dict[str, RoutedBacklog] | None = None
         """By the ID of the topic."""
-        self._added: dict[str, Usage] = {}
+        self._added: dict[str, RoutedBacklog] = {}
         self._next_scan_at = 0.0
         self._scanning = asyncio.Lock()
         self._term = 0
 
     def add(self, topic: str, size_bytes: int) -> None:
         """Count a message that is being routed."""
-        before = self._added.get(topic, Usage())
-        self._added[topic] = Usage(
+        before = self._added.get(topic, RoutedBacklog())
+        self._added[topic] = RoutedBacklog(
             before.messages + 1,
             before.size_bytes + size_bytes,
             oldest=min(before.oldest, (self._group.time.now_ms(), "")),
         )
 
-    def upper_bound(self, topic: str) -> Usage | None:
+    def upper_bound(self, topic: str) -> RoutedBacklog | None:
         """Return the most that a topic can have, or None if another leader may have added some."""
         if self._scanned is None or self._term != self._group.term:
             return None
-        scanned = self._scanned.get(rows.id_of(topic), Usage())
-        added = self._added.get(topic, Usage())
-        return Usage(
+        scanned = self._scanned.get(rows.id_of(topic), RoutedBacklog())
+        added = self._added.get(topic, RoutedBacklog())
+        return RoutedBacklog(
             scanned.messages + added.messages,
             scanned.size_bytes + added.size_bytes,
             oldest=min(scanned.oldest, added.oldest),
         )
 
-    async def scan(self, topic: str) -> Usage:
+    async def scan(self, topic: str) -> RoutedBacklog:
         """Return what a topic has, according to a recent scan."""
         now = self._group.clock.monotonic
         async with self._scanning:
@@ -130,16 +130,16 @@ class RoutedMessages:
             ):
                 self._scanned = None
                 # The scan misses a message that is not committed yet, so its age stays bounded.
-                unsure = Usage(oldest=(self._group.time.now_ms(), ""))
+                unsure = RoutedBacklog(oldest=(self._group.time.now_ms(), ""))
                 self._added = {
                     name: unsure for name, added in self._added.items() if added.messages
                 }
                 self._term = self._group.term
                 self._scanned, pause_s = await self._scan()
                 self._next_scan_at = now() + pause_s
-            return self._scanned.get(rows.id_of(topic), Usage())
+            return self._scanned.get(rows.id_of(topic), RoutedBacklog())
 
-    async def _scan(self) -> tuple[dict[str, Usage], float]:
+    async def _scan(self) -> tuple[dict[str, RoutedBacklog], float]:
         """Return the usage of all topics, and how long the next scan must wait."""
         sizes: dict[str, dict[str, int]] = {}  # the ID of a topic -> position -> bytes
         agents: dict[str, str] = {}
@@ -160,7 +160,9 @@ class RoutedMessages:
                         first = message.at_ms, agent
                         oldest[id_] = min(oldest.get(id_, first), first)
         usage = {
-            id_: Usage(len(of), sum(of.values()), agents[id_], oldest.get(id_, Usage().oldest))
+            id_: RoutedBacklog(
+                len(of), sum(of.values()), agents[id_], oldest.get(id_, RoutedBacklog().oldest)
+            )
             for id_, of in sizes.items()
         }
         return usage, pause_s

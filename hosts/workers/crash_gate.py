@@ -27,7 +27,7 @@ TIMER_SLACK_S: Final = 0.001
 """A timer may fire slightly before its time."""
 
 
-class Place:
+class GateTicket:
     """One piece of work at a gate. `crashes` is how many it was present at."""
 
     __slots__ = ("_gate", "blocks", "crashes", "kind", "until", "wait_max_s")
@@ -63,12 +63,12 @@ class CrashGate:
     """The work of one process that its suspects must consider."""
 
     def __init__(self) -> None:
-        self._entered = defaultdict[str, dict[Place, None]](dict)
-        self._isolated: dict[Place, None] = {}
+        self._entered = defaultdict[str, dict[GateTicket, None]](dict)
+        self._isolated: dict[GateTicket, None] = {}
         self._suspect_kind = ""
-        self._apart: dict[Place, float] = {}
+        self._apart: dict[GateTicket, float] = {}
         """When each suspect of that kind stops keeping other kinds waiting."""
-        self._asked: dict[Place, set[str]] = {}
+        self._asked: dict[GateTicket, set[str]] = {}
         """The agents that each of them has asked."""
         self._line: list[tuple[int, int, asyncio.Event]] = []
         self._numbers = count()
@@ -80,84 +80,84 @@ class CrashGate:
         """Return for how long isolated suspects keep out other work of their kind."""
         if not self._isolated:
             return 0.0
-        return _left_s(place.until for place in self._isolated if place.kind == kind)
+        return _left_s(ticket.until for ticket in self._isolated if ticket.kind == kind)
 
-    def shared_s(self, place: Place) -> float:
-        """Return for how long other work of its kind keeps `place` from running alone."""
-        others = self._entered.get(place.kind, ())
-        return _left_s(other.until for other in others if other is not place)
+    def shared_s(self, ticket: GateTicket) -> float:
+        """Return for how long other work of its kind keeps `ticket` from running alone."""
+        others = self._entered.get(ticket.kind, ())
+        return _left_s(other.until for other in others if other is not ticket)
 
     def other_kinds_s(self, kind: str) -> float:
         """Return for how long suspects of another kind keep out those of `kind`."""
         return 0.0 if kind == self._suspect_kind else _left_s(self._apart.values())
 
-    def enter(self, place: Place, *, is_isolated: bool = False) -> Place:
+    def enter(self, ticket: GateTicket, *, is_isolated: bool = False) -> GateTicket:
         """Add work without waiting. It keeps others out until it leaves or its limit is over."""
-        self._entered[place.kind][place] = None
+        self._entered[ticket.kind][ticket] = None
         if is_isolated:
-            self._isolated[place] = None
-        return place
+            self._isolated[ticket] = None
+        return ticket
 
-    def start(self, place: Place, alone_s: float) -> None:
+    def start(self, ticket: GateTicket, alone_s: float) -> None:
         """Start the work's time limit. Call it after all waits, so that they do not use it up."""
-        place.until = _now() + alone_s
-        self._notify(place)
+        ticket.until = _now() + alone_s
+        self._notify(ticket)
 
-    def leave(self, place: Place) -> None:
+    def leave(self, ticket: GateTicket) -> None:
         """Remove work, whether or not it has entered."""
-        self._apart.pop(place, None)
-        self._asked.pop(place, None)
-        self._withdraw(place)
+        self._apart.pop(ticket, None)
+        self._asked.pop(ticket, None)
+        self._withdraw(ticket)
 
-    def _withdraw(self, place: Place) -> None:
-        self._notify(place)
-        self._isolated.pop(place, None)
-        self._entered[place.kind].pop(place, None)
-        if not self._entered[place.kind]:
-            del self._entered[place.kind]
+    def _withdraw(self, ticket: GateTicket) -> None:
+        self._notify(ticket)
+        self._isolated.pop(ticket, None)
+        self._entered[ticket.kind].pop(ticket, None)
+        if not self._entered[ticket.kind]:
+            del self._entered[ticket.kind]
 
-    def try_keep_apart(self, place: Place) -> bool:
+    def try_keep_apart(self, ticket: GateTicket) -> bool:
         """Keep suspects of other kinds out and return True, unless one of them is running."""
-        if self.other_kinds_s(place.kind):
+        if self.other_kinds_s(ticket.kind):
             return False
-        if place.kind != self._suspect_kind:
-            self._suspect_kind = place.kind
+        if ticket.kind != self._suspect_kind:
+            self._suspect_kind = ticket.kind
             self._apart = {}
             self._asked = {}
-        self._apart[place] = _now() + place.apart_s
+        self._apart[ticket] = _now() + ticket.apart_s
         return True
 
-    async def keep_apart(self, place: Place) -> None:
+    async def keep_apart(self, ticket: GateTicket) -> None:
         """Wait until `try_keep_apart` succeeds, or its limit and that of the others are over."""
 
         def left_s() -> float:
-            is_needed = any(place.blocks in asked for asked in self._asked.values())
-            return 0.0 if is_needed else self.other_kinds_s(place.kind)
+            is_needed = any(ticket.blocks in asked for asked in self._asked.values())
+            return 0.0 if is_needed else self.other_kinds_s(ticket.kind)
 
-        await self.wait(left_s, max(place.apart_s, self.other_kinds_s(place.kind)))
-        self.try_keep_apart(place)
+        await self.wait(left_s, max(ticket.apart_s, self.other_kinds_s(ticket.kind)))
+        self.try_keep_apart(ticket)
 
-    def note_ask(self, place: Place, target: str) -> None:
+    def note_ask(self, ticket: GateTicket, target: str) -> None:
         """Let in the work that holds up an agent, or an ask would time out and cost an attempt."""
-        if place in self._apart and target not in self._asked.setdefault(place, set()):
-            self._asked[place].add(target)
-            self._notify(place)
+        if ticket in self._apart and target not in self._asked.setdefault(ticket, set()):
+            self._asked[ticket].add(target)
+            self._notify(ticket)
 
-    async def line_up(self, place: Place, rank: int, wait_max_s: float) -> None:
+    async def line_up(self, ticket: GateTicket, rank: int, wait_max_s: float) -> None:
         """Enter as an isolated suspect once its kind has left, in the order of the highest `rank`.
 
         It waits for at most `wait_max_s`, or that of the running suspects if theirs is longer.
         """
-        self._withdraw(place)
-        place.wait_max_s = wait_max_s
+        self._withdraw(ticket)
+        ticket.wait_max_s = wait_max_s
         since = _now()
 
         def left_s() -> float:
             if self._line[0] is not entry:
                 return 0.0
-            if place.kind not in self._entered:
+            if ticket.kind not in self._entered:
                 return since + GATHER_S - _now()
-            longest_s = max(one.wait_max_s for one in (place, *self._isolated))
+            longest_s = max(one.wait_max_s for one in (ticket, *self._isolated))
             return max(since + longest_s, self._admitted_at + SPACING_S) - _now()
 
         entry = -rank, next(self._numbers), (is_first := asyncio.Event())
@@ -169,7 +169,7 @@ class CrashGate:
                 await is_first.wait()
                 await self.wait(left_s)
             self._admitted_at = _now()
-            self.enter(place, is_isolated=True)
+            self.enter(ticket, is_isolated=True)
         finally:
             del self._line[bisect_left(self._line, entry)]
             if self._line:
@@ -191,9 +191,9 @@ class CrashGate:
         """Call `listener` once, just before a wait may become shorter."""
         self._listeners[listener] = None
 
-    def _notify(self, place: Place) -> None:
+    def _notify(self, ticket: GateTicket) -> None:
         # Only an isolated suspect of its kind waits for ordinary work.
-        if place.crashes or any(one.kind == place.kind for one in self._isolated):
+        if ticket.crashes or any(one.kind == ticket.kind for one in self._isolated):
             self._changed.set()
             listeners = self._listeners
             self._listeners = {}

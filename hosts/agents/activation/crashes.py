@@ -40,7 +40,7 @@ from quorate.hosts.agents.model.failed_starts import is_supervised_start
 from quorate.hosts.agents.model.repeated_attempts import target_of
 from quorate.hosts.agents.model.transactions import deletion_of
 from quorate.hosts.agents.state.interrupted_starts import follows_lost_start
-from quorate.hosts.workers.crash_gate import Place
+from quorate.hosts.workers.crash_gate import GateTicket
 from quorate.hosts.workers.leader_task import LeaderTask
 
 if TYPE_CHECKING:
@@ -142,7 +142,7 @@ class Crashes:
         if follows_lost_start(machine, activation.name, activation.record):
             # Its supervisor counts the crashes, so it only has to stay apart from other suspects.
             guard = Guard(self, activation, key_of(activation.life, "on_start"), "its start")
-            guard.place.kind = f"child {activation.name}"
+            guard.ticket.kind = f"child {activation.name}"
             return guard
         if activation.epoch == activation.life:
             return None
@@ -202,7 +202,7 @@ class Crashes:
     def write_soon(self, guard: Guard, writes: list[commands.Command]) -> None:
         """Commit the end of an attempt in the background, then end its isolation."""
         if not writes or self._stopped:
-            guard.place.leave()
+            guard.ticket.leave()
             return
         self._writes.spawn(self._write(guard, writes))
 
@@ -227,7 +227,7 @@ class Crashes:
                     break
                 await asyncio.sleep(AGAIN_S)
         if not guard.is_admitted and guard not in self.started:  # no further attempt has begun
-            guard.place.leave()
+            guard.ticket.leave()
 
     async def close(self) -> None:
         """Withdraw all recorded starts in a graceful shutdown. Call it before the lease ends."""
@@ -259,7 +259,7 @@ class Guard:
         self._group = self._crashes.context.group
         self._crashes_max = self._activation.cls.cls.crashes_max
         self._gate = self._crashes.context.crash_gate
-        self.place = Place(self._gate, "agent", crashes=1)
+        self.ticket = GateTicket(self._gate, "agent", crashes=1)
         self.is_admitted = False
         self.is_given_up = False
         self._record: CrashRecord | None = None
@@ -296,7 +296,7 @@ class Guard:
             limit = self._crashes_max
             self.is_admitted = True
             # The piece that started last before a crash is its most likely cause.
-            await self._gate.line_up(self.place, revision, record.wait_max_s(limit))
+            await self._gate.line_up(self.ticket, revision, record.wait_max_s(limit))
             self._crashes.isolated[self] = None
 
     async def start(self, *, blocks_agent: bool = False) -> None:
@@ -311,10 +311,10 @@ class Guard:
         """
         record = self._read()[0]
         crashes = self._crashes
-        self.place.crashes = record.crashes
-        self.place.blocks = target_of(self._activation.name) if blocks_agent else ""
-        if not self._gate.try_keep_apart(self.place):
-            await self._gate.keep_apart(self.place)
+        self.ticket.crashes = record.crashes
+        self.ticket.blocks = target_of(self._activation.name) if blocks_agent else ""
+        if not self._gate.try_keep_apart(self.ticket):
+            await self._gate.keep_apart(self.ticket)
             if self.is_admitted:
                 # All suspects that have waited for the other kind continue at this same moment.
                 crashes.isolated.pop(self, None)
@@ -322,7 +322,7 @@ class Guard:
             record = self._read()[0]  # it may have been excused meanwhile
         if record.is_given_up(self._crashes_max):
             self._give_up(record)
-        self._gate.enter(self.place)
+        self._gate.enter(self.ticket)
         crashes.started[self] = None  # from here on, no other piece is marked as alone
         for other in [one for one in crashes.isolated if one is not self]:
             await other._share_host()

@@ -41,8 +41,10 @@ class LetterRow(NamedTuple):
     @property
     def size_bytes(self) -> int:
         message = self.message
-        texts = 3 * len(self.key) + len(message.why.encode())
-        return MESSAGE_BYTES + texts + len(message.start) + min(len(message.body), BATCH_BYTES)
+        keys_bytes = 3 * len(self.key)
+        body_bytes = min(len(message.body), BATCH_BYTES)
+        why_bytes = len(message.why.encode())
+        return MESSAGE_BYTES + keys_bytes + body_bytes + why_bytes + len(message.start)
 
 
 class DeadLetterWriter(TaskOwner):

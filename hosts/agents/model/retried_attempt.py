@@ -20,7 +20,7 @@ from quorate.core.machine import commands
 from quorate.core.system.fence import unfenced
 from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, Recipient, stem_of
 from quorate.hosts.user_code.failures import note_stored_results
-from quorate.hosts.workers.crash_gate import Place
+from quorate.hosts.workers.crash_gate import GateTicket
 from quorate.hosts.workers.doubt_records import Doubts, WorkId
 
 if TYPE_CHECKING:
@@ -70,8 +70,8 @@ class RetriedAttempt(IdempotentAttempt):
         doubts: The encoded record that earlier attempts have left, or b"".
     """
 
-    place: Place | None = None
-    """The place of a job or a suspect message at the gate of its process."""
+    ticket: GateTicket | None = None
+    """The ticket of a job or a suspect message at the gate of its process."""
     _stop: DoubtfulRepeat | None = None
     _has_saved = False
 
@@ -108,11 +108,11 @@ class RetriedAttempt(IdempotentAttempt):
                 self._start_storing(self._save)
 
     def _note_ask(self, recipient: Recipient) -> None:
-        if self.place is not None and self.place.crashes and recipient.kind == "ask":
+        if self.ticket is not None and self.ticket.crashes and recipient.kind == "ask":
             if (own_loop := self._transport.own_loop).is_current:
-                self.place.note_ask(recipient.target)
+                self.ticket.note_ask(recipient.target)
             else:  # through a sync client, which has a loop of its own
-                own_loop.call_soon(partial(self.place.note_ask, recipient.target))
+                own_loop.call_soon(partial(self.ticket.note_ask, recipient.target))
 
     def _claim(self, recipient: Recipient, content: str) -> str:
         if not recipient.is_plain:

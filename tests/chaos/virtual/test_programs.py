@@ -108,20 +108,20 @@ def test_recorded_tracebacks_do_not_depend_on_the_checkout(monkeypatch):
 
 
 def test_every_promise_has_an_injected_bug():
-    assert {plant.promise for plant in PROGRAM_MUTANTS.values()} == set(PROMISES)
+    assert {mutant.promise for mutant in PROGRAM_MUTANTS.values()} == set(PROMISES)
 
 
-@pytest.mark.parametrize("plant", PROGRAM_MUTANTS)
-def test_the_injected_bug_is_found(plant, monkeypatch):
+@pytest.mark.parametrize("bug", PROGRAM_MUTANTS)
+def test_the_injected_bug_is_found(bug, monkeypatch):
     monkeypatch.setattr(simulation, "BATCH", SMALL_BATCH)  # the search stops sooner
-    without = frozenset(ADDED_FEATURES) if plant in LATER_MUTANTS else LATER_FEATURES
-    if plant in CALM_MUTANTS:
+    without = frozenset(ADDED_FEATURES) if bug in LATER_MUTANTS else LATER_FEATURES
+    if bug in CALM_MUTANTS:
         without = frozenset({"faults"})
-    elif plant == "other-arguments-ignored":  # it needs a replay, and so a fault
+    elif bug == "other-arguments-ignored":  # it needs a replay, and so a fault
         without = LATER_FEATURES.difference(ADDED_FEATURES)
-    options = Options(without, plant, hosts=LATER_MUTANTS.get(plant, 1))
-    promise = PROGRAM_MUTANTS[plant].promise
-    first, batches = FIRST_SEEDS.get(plant, 0) // SMALL_BATCH, SEEDS_PER_MUTANT_MAX // SMALL_BATCH
+    options = Options(without, bug, hosts=LATER_MUTANTS.get(bug, 1))
+    promise = PROGRAM_MUTANTS[bug].promise
+    first, batches = FIRST_SEEDS.get(bug, 0) // SMALL_BATCH, SEEDS_PER_MUTANT_MAX // SMALL_BATCH
     assert any(
         violation.promise == promise
         for batch in (*range(first, batches), *range(first))

@@ -85,7 +85,7 @@ def test_the_wait_for_another_kind_does_not_use_up_the_isolation_of_a_job():
 def test_a_suspect_message_that_waits_for_a_job_does_not_hold_up_its_group():
     async def start_suspect_job(host):
         gate = host.runtime.topics.background.context.crash_gate
-        assert gate.try_keep_apart(crash_gate.Place(gate, "job", 2))
+        assert gate.try_keep_apart(crash_gate.GateTicket(gate, "job", 2))
 
     with Consumers(1) as farm:
         farm.takes_s["group:suspect"] = 5

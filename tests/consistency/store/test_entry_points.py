@@ -63,32 +63,32 @@ async def elections(a: Host, b: Host, name: str, value: Any) -> Any:
 
 
 def store(level: Any) -> EntryPoint:
-    async def door(a: Host, b: Host, name: str, value: Any) -> Any:
-        where = a.store("doors", consistency="eventual")
+    async def round_trip(a: Host, b: Host, name: str, value: Any) -> Any:
+        where = a.store("values", consistency="eventual")
         options: Any = {} if level == "strong" else {"wait_for": 3}
         receipt = await where.put(name, value, consistency=level, **options)
         session = b.session(receipt.token)
-        entry = await b.store("doors", consistency="eventual").get_entry(name, session=session)
+        entry = await b.store("values", consistency="eventual").get_entry(name, session=session)
         assert comparable(entry.value) == comparable(
-            await b.store("doors", consistency="eventual").get(name, session=session)
+            await b.store("values", consistency="eventual").get(name, session=session)
         )
         return entry.value
 
-    return door
+    return round_trip
 
 
 def crdt(
     put: Callable[[Any, str, Any], Awaitable[Any]], get: Callable[[Any, str], Any]
 ) -> EntryPoint:
-    async def door(a: Host, b: Host, name: str, value: Any) -> Any:
+    async def round_trip(a: Host, b: Host, name: str, value: Any) -> Any:
         await put(a.store("sets", consistency="eventual"), name, value)
         return await get(b.store("sets", consistency="eventual"), name)
 
-    return door
+    return round_trip
 
 
 def events(level: Any) -> EntryPoint:
-    async def door(a: Host, b: Host, name: str, value: Any) -> Any:
+    async def round_trip(a: Host, b: Host, name: str, value: Any) -> Any:
         receipt = (
             await a.store("logs", consistency="eventual")
             .events(name)
@@ -102,12 +102,12 @@ def events(level: Any) -> EntryPoint:
         )
         return event.value
 
-    return door
+    return round_trip
 
 
 async def caches(a: Host, b: Host, name: str, value: Any) -> Any:
-    await a.cache("doors").get_or_compute(name, lambda: value)
-    return await b.cache("doors").get(name, level="linearizable")
+    await a.cache("values").get_or_compute(name, lambda: value)
+    return await b.cache("values").get(name, level="linearizable")
 
 
 async def first(found: Awaitable[list[Any]]) -> Any:
@@ -115,7 +115,7 @@ async def first(found: Awaitable[list[Any]]) -> Any:
     return value
 
 
-DOORS: dict[str, EntryPoint] = {
+ENTRY_POINTS: dict[str, EntryPoint] = {
     "kv": kv,
     "watch": watch,
     "txn": txn,
@@ -141,8 +141,8 @@ DOORS: dict[str, EntryPoint] = {
 }
 
 
-@pytest.mark.parametrize("door", DOORS)
-def test_a_value_round_trips_or_is_refused(harness: StoreCluster, door: str) -> None:
+@pytest.mark.parametrize("entry_point", ENTRY_POINTS)
+def test_a_value_round_trips_or_is_refused(harness: StoreCluster, entry_point: str) -> None:
     a, b, _ = harness.hosts
 
     @seed(12)
@@ -156,14 +156,14 @@ def test_a_value_round_trips_or_is_refused(harness: StoreCluster, door: str) -> 
     def scenario(value: Any) -> None:
         try:
             stored = codec.decode_value(codec.encode_value(value))
-            if door in ("lww_register", "mv_register", "or_set", "sequence"):
+            if entry_point in ("lww_register", "mv_register", "or_set", "sequence"):
                 stored = codec.decode_value(codec.recode(stored))  # a CRDT has no tuples
         except UsageError:
             with pytest.raises(UsageError):
-                harness.run(DOORS[door](a, b, harness.name(), value))
+                harness.run(ENTRY_POINTS[entry_point](a, b, harness.name(), value))
             return
         try:
-            found = harness.run(DOORS[door](a, b, harness.name(), value))
+            found = harness.run(ENTRY_POINTS[entry_point](a, b, harness.name(), value))
         except UsageError as refused:
             assert "levels" in str(refused) or isinstance(refused, LimitExceeded)
         else:
@@ -197,14 +197,14 @@ NAMED: dict[str, Callable[[Host, Any], Any]] = {
 }
 
 
-@pytest.mark.parametrize("door", NAMED)
+@pytest.mark.parametrize("entry_point", NAMED)
 @pytest.mark.parametrize("name", ["\ud800", 5], ids=["surrogate", "int"])
 @pytest.mark.runner(fixture="harness")
 async def test_an_invalid_name_is_refused_by_reads_and_writes(
-    harness: StoreCluster, door: str, name: Any
+    harness: StoreCluster, entry_point: str, name: Any
 ) -> None:
     with pytest.raises(UsageError):
-        await NAMED[door](harness.hosts[0], name)
+        await NAMED[entry_point](harness.hosts[0], name)
 
 
 @given(st.lists(VALUES, max_size=2))

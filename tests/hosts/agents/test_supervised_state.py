@@ -432,7 +432,7 @@ async def nothing(*_):
             {},
         ),
         (
-            (pools._OneMember, "_is_strict", False),
+            (pools._StrictRoute, "_is_strict", False),
             test_a_key_has_one_member_under_load_and_while_that_member_is_down,
             {},
         ),
