@@ -1,4 +1,4 @@
-"""Moves the dead letters that arise on a host into the Raft group, in batches."""
+"""Moves the dead letters that arise on a host into the Raft group in batches, and out again."""
 
 import asyncio
 from collections.abc import Callable
@@ -6,17 +6,18 @@ from contextvars import Context
 from functools import partial
 from hashlib import blake2b
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from quorate.core.calls.retry import Backoff
-from quorate.core.errors import QuorateError, Unavailable
+from quorate.core.calls.retry import Backoff, OutcomeTracker
+from quorate.core.errors import OutcomeUnknown, QuorateError, Unavailable
 from quorate.core.group.group import Group
 from quorate.core.machine import commands
 from quorate.core.machine.limits import TXN_OPS_MAX
+from quorate.core.machine.results import raise_for
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.values import codec
 from quorate.core.version import CALL_RULES_VERSION
-from quorate.hosts.agents.model.durable_message import DurableMessage, list_as_dead
+from quorate.hosts.agents.model.durable_message import DEAD, DurableMessage, list_as_dead
 from quorate.hosts.agents.model.message import MESSAGE_BYTES
 from quorate.hosts.agents.model.transactions import propose_or_raise
 from quorate.hosts.workers.task_owner import TaskOwner
@@ -54,6 +55,7 @@ class DeadLetterWriter(TaskOwner):
         super().__init__(group, "dead letters")
         self._waiting: dict[str, LetterRow] = {}
         self._batch: dict[str, LetterRow] = {}
+        self._removals: set[asyncio.Task[bool]] = set()
         self._is_running = False
         self.stored_total = 0
 
@@ -62,8 +64,8 @@ class DeadLetterWriter(TaskOwner):
         return self._group.machine.command_version >= CALL_RULES_VERSION
 
     def is_busy(self) -> bool:
-        """Return whether letters are about to be stored."""
-        return bool(self._waiting or self._batch) and self._may_write
+        """Return whether letters are about to be stored or removed."""
+        return bool(self._removals or ((self._waiting or self._batch) and self._may_write))
 
     def add(self, row: LetterRow) -> None:
         """Store a letter soon."""
@@ -85,6 +87,54 @@ class DeadLetterWriter(TaskOwner):
     def withdraw(self, key: str) -> None:
         """Forget a letter that is not in flight."""
         self._waiting.pop(key, None)
+
+    async def remove(
+        self, txn: commands.Command, size_bytes: int, what: str, on_removed: Callable[[], None]
+    ) -> bool:
+        """Propose the deletion of a stored letter, and return whether its comparison held.
+
+        `on_removed` is called once if it did, even after this call has ended with an unknown
+        outcome or was cancelled.
+        """
+        request_id = self._new_request_id()
+
+        async def propose_until_known() -> bool:
+            outcome = OutcomeTracker()
+
+            def is_final(error: Unavailable) -> bool:
+                outcome.record(error)
+                return self._stopped or not outcome.may_be_applied
+
+            backoff = Backoff(PAUSE_S, max_s=BACKOFF_MAX_S, gives_up=is_final)
+            is_removed = None
+            with outcome, self._group.error_log.retries(what) as on_error:
+                backoff.on_error = [on_error]
+                while is_removed is None:
+                    async with backoff:
+                        is_removed = bool(
+                            (await self._propose(request_id, txn, size_bytes, what))[1]
+                        )
+            if is_removed:
+                on_removed()
+            return is_removed
+
+        removal = self._spawn_quietly(propose_until_known())
+        self._removals.add(removal)
+        removal.add_done_callback(self._removals.discard)
+        await asyncio.wait([removal], timeout=self._group.timeout_s + BACKOFF_MAX_S)
+        if not removal.done() or removal.cancelled():
+            raise OutcomeUnknown(f"{what}: the cluster has not answered")
+        return removal.result()
+
+    def _new_request_id(self) -> str:
+        return self._group.rng.randbytes(15).hex()
+
+    async def _propose(
+        self, request_id: str, command: commands.Command, size_bytes: int, what: str
+    ) -> Any:
+        """Return the result of a command that takes effect once, or raise its failure."""
+        *_, result = await self._group.once.propose(DEAD, command, size_bytes, None, request_id)
+        return raise_for(result, what)
 
     async def _run(self) -> None:
         try:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from quorate.core.errors import Refused
+from quorate.core.errors import QuorateError, Refused
 from quorate.core.machine import commands
 from quorate.core.machine.large_values import size_of
 from quorate.core.machine.timestamped_records import read_stamped
@@ -18,6 +18,7 @@ from quorate.core.values import codec
 from quorate.hosts.agents.messaging.dead_letters import (
     Action,
     DeadLetter,
+    DeadLetters,
     ListedLetter,
     letter_id,
     no_longer_dead,
@@ -63,11 +64,12 @@ class StoredDeadLetters:
     """Those dead letters, as one host sees them. `resend` sends a plain tell."""
 
     def __init__(
-        self, context: AgentContext, full: set[str], resend: Callable[[UnhandledTell], None]
+        self, context: AgentContext, unstored: DeadLetters, resend: Callable[[UnhandledTell], None]
     ) -> None:
         self._resend = resend
         self._context = context
-        self._full = full
+        self._unstored = unstored
+        self._full = unstored.full_in_group
         """The owners whose dead letters fill their limit. This object updates the set."""
         self._measured: dict[str, tuple[int, str, int]] = {}
         """The key of a row in `DEAD` -> its revision, its `owner_of` and its letter's bytes."""
@@ -169,19 +171,22 @@ class StoredDeadLetters:
         message = record and read_message(record.value)
         return (record, message) if record and message and message.why else None
 
-    def _letter(self, listed: str) -> ListedLetter | None:
-        if not (dead := self._read_dead(listed)):
-            return None
-        record, message = dead
-        key = record.key
+    def _describe(self, key: str, message: DurableMessage) -> DeadLetter:
         kind = hook_of(key, message) or "tell"
         sender = "client" if "*client" in line_of(key) else message.sender
         if not sender and "*host" in line_of(key):
             sender = f"host {message.host}"
         at = self._group.time.to_wall_ms(message.at_ms) / 1000
-        letter = DeadLetter(at, target_of(key), message.method, kind, sender, message.why)
+        return DeadLetter(at, target_of(key), message.method, kind, sender, message.why)
+
+    def _letter(self, listed: str) -> ListedLetter | None:
+        if not (dead := self._read_dead(listed)):
+            return None
+        record, message = dead
+        key = record.key
+        letter = self._describe(key, message)
         # A periodic reminder rewrites its letter. Others get a new ID each time they fail.
-        id_ = letter_id(key if kind == "reminder" else f"{key} {record.version}")
+        id_ = letter_id(key if letter.kind == "reminder" else f"{key} {record.version}")
         body = loaded(self._group.machine, message.body)
         return ListedLetter.of(letter, id_, body or None, partial(self.act, listed))
 
@@ -191,26 +196,41 @@ class StoredDeadLetters:
         if not (dead := self._read_dead(listed)):
             raise no_longer_dead(target_of(key))
         record, message = dead
-        if action == "retry" and home_of(target := target_of(key)) is not None:
-            # An unnamed agent gets no stored messages.
-            body = loaded(self._group.machine, message.body)
-            options = dict(message.options or {})
-            self._resend(UnhandledTell(message.sender, target, message.method, body, options, None))
-            action = "discard"
-        if action == "retry":
+        # An unnamed agent gets no stored messages. Whoever deletes its letter sends the tell.
+        is_resent = action == "retry" and home_of(target_of(key)) is not None
+        size_bytes = 2 * len(listed)
+        if action == "retry" and not is_resent:
             write = commands.put(key, _rewritten(record, message, ""), ns=AGENT_MESSAGES)
+            size_bytes += len(record.value)
         else:
             write = commands.delete(key, AGENT_MESSAGES)
         same = same_version(record, AGENT_MESSAGES)
         command = commands.txn([same], [write, commands.delete(listed, DEAD)])
-        size_bytes = 2 * len(listed) + (len(record.value) if action == "retry" else 0)
         what = f"{action} a dead letter of agent {target_of(key)!r}"
-        if not await transact(self._group, command, size_bytes, None, what):
+        if is_resent:
+            message = message._replace(body=loaded(self._group.machine, message.body))
+            send = partial(self._send_or_keep, self._describe(key, message), message)
+            is_done = await self._unstored.writer.remove(command, size_bytes, what, send)
+        else:
+            is_done = await transact(self._group, command, size_bytes, None, what)
+        if not is_done:
             raise Refused(f"the dead letter of agent {target_of(key)!r} has changed meanwhile")
         if size := self._measured.get(listed):  # the caller need not wait for a measurement
             self._measured[listed] = 0, size[1], 0
             self._sizes[size[1]] -= size[2]
             self._note_full()
+
+    def _send_or_keep(self, letter: DeadLetter, message: DurableMessage) -> None:
+        """Send the tell of a deleted letter. If that raises, it becomes a dead letter again."""
+        options = dict(message.options or {})
+        tell = UnhandledTell(
+            message.sender, letter.target, message.method, message.body, options, None
+        )
+        try:
+            self._resend(tell)
+        except QuorateError:
+            self._unstored.keep(letter, message, partial(self._resend, tell))
+            raise
 
 
 def _rewritten(row: KvRecord, message: DurableMessage, why: str) -> bytes:

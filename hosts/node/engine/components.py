@@ -210,7 +210,7 @@ class AgentComponents:
             this_host,
             self.directory,
             lambda name, start: start_stored(self.agents, name, start),
-            StoredDeadLetters(context, self.dead_letters.full_in_group, self.calls.tell_again),
+            StoredDeadLetters(context, self.dead_letters, self.calls.tell_again),
         )
         self.local_runs = LocalRuns(context, this_host, self.bindings, self.calls.method_of)
         self.schedules = Schedules(context)

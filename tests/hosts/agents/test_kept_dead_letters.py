@@ -1,12 +1,14 @@
 """A dead letter stays until it is retried or discarded, and every host can do both."""
 
+import asyncio
 from types import SimpleNamespace
 
 import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.messaging import dead_letter_writer
+from quorate.core.machine import ops
+from quorate.hosts.agents.messaging import dead_letter_writer, kept_tells
 from quorate.hosts.agents.model import durable_message
 from quorate.hosts.operations import agents as http
 from quorate.hosts.server.rpc import agents as rpc
@@ -18,6 +20,7 @@ from tests.scenarios import FAST
 pytestmark = pytest.mark.slow
 
 TEXT = "x" * 1000
+JAMS = []
 ONCE = {"delivery": "exactly_once", "retry": 1}
 LETTERS = "quorate.hosts.agents.messaging.dead_letters"
 STORED = "quorate.hosts.agents.reminders.stored_dead_letters"
@@ -25,6 +28,7 @@ STORED = "quorate.hosts.agents.reminders.stored_dead_letters"
 
 class Printer(quorate.Agent):
     async def jam(self, text):
+        JAMS.append(text)
         raise OSError(text)
 
     async def relay(self, text):
@@ -202,6 +206,47 @@ async def test_a_large_letter_that_was_listed_before_it_was_stored_is_retried(is
         await pause(1)
         (again,) = agents.dead_letters()
         assert again.handle != letter.handle and TEXT in again.why
+
+
+@pytest.mark.parametrize(
+    ("fault", "sends"),
+    [("two operators", 1), ("refused", 0), ("no answer", 1), ("outage", 1), ("overloaded", 0)],
+)
+async def test_the_letter_of_an_unnamed_agent_is_sent_once_or_stays(monkeypatch, fault, sends):
+    async def fail_once(command, *args):
+        if command[0] not in (ops.TXN, ops.ONCE) or not faults:
+            return await propose(command, *args)
+        faults.pop()
+        if fault == "refused":
+            raise quorate.NoQuorum("no majority")
+        await propose(command, *args)
+        await pause(host.runtime.group.timeout_s + 2 if fault == "outage" else 0)
+        raise quorate.OutcomeUnknown("no answer")
+
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        (await host.agents.spawn(Printer)).options(**ONCE).tell.jam(TEXT)
+        await pause(1)
+        (letter,) = host.agents.dead_letters()
+        faults = [fault] if fault in ("refused", "no answer", "outage") else []
+        propose = host.runtime.group.propose
+        monkeypatch.setattr(host.runtime.group, "propose", fail_once)
+        if fault == "overloaded":
+            monkeypatch.setattr(kept_tells, "SENT_TELLS_BYTES_MAX", 0)
+        JAMS.clear()
+        retries = [letter.retry() for _ in range(2 if fault == "two operators" else 1)]
+        errors = await asyncio.gather(*retries, return_exceptions=True)
+        await pause(5)
+        assert len(JAMS) == sends
+        assert [type(error) for error in errors if error] == {
+            "two operators": [quorate.Refused],
+            "refused": [quorate.NoQuorum],
+            "no answer": [],
+            "outage": [quorate.OutcomeUnknown],
+            "overloaded": [quorate.Overloaded],
+        }[fault]
+        (left,) = host.agents.dead_letters()  # the tell fails again if it is sent
+        assert left.args == (() if sends else (TEXT,))
 
 
 @pytest.mark.parametrize("kind", [*SENDS, "job"])
