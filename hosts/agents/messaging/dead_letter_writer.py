@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Callable
 from contextvars import Context
 from functools import partial
-from hashlib import blake2b
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
@@ -19,7 +18,6 @@ from quorate.core.values import codec
 from quorate.core.version import CALL_RULES_VERSION
 from quorate.hosts.agents.model.durable_message import DEAD, DurableMessage, list_as_dead
 from quorate.hosts.agents.model.message import MESSAGE_BYTES
-from quorate.hosts.agents.model.transactions import propose_or_raise
 from quorate.hosts.workers.task_owner import TaskOwner
 
 BATCH_LETTERS: Final = TXN_OPS_MAX // 2
@@ -28,7 +26,10 @@ BATCH_BYTES: Final = 128 << 10
 PAUSE_S: Final = 0.05
 """The time before each batch, which limits the load from a flood of failures."""
 BACKOFF_MAX_S: Final = 1.0
+REFUSED_PAUSE_S: Final = 10.0
+"""The time between the attempts to store a letter that the group has refused."""
 STORING: Final = "the storing of dead letters"
+REFUSED: Final = "the storing of a dead letter that is only in this host's memory"
 
 
 class LetterRow(NamedTuple):
@@ -55,6 +56,8 @@ class DeadLetterWriter(TaskOwner):
         super().__init__(group, "dead letters")
         self._waiting: dict[str, LetterRow] = {}
         self._batch: dict[str, LetterRow] = {}
+        self._refused: dict[str, LetterRow] = {}
+        """They stay listed on this host, and health reports them until they are stored."""
         self._removals: set[asyncio.Task[bool]] = set()
         self._is_running = False
         self.stored_total = 0
@@ -87,6 +90,7 @@ class DeadLetterWriter(TaskOwner):
     def withdraw(self, key: str) -> None:
         """Forget a letter that is not in flight."""
         self._waiting.pop(key, None)
+        self._refused.pop(key, None)
 
     async def remove(
         self, txn: commands.Command, size_bytes: int, what: str, on_removed: Callable[[], None]
@@ -137,40 +141,61 @@ class DeadLetterWriter(TaskOwner):
         return raise_for(result, what)
 
     async def _run(self) -> None:
+        retry_at = 0.0
         try:
-            while self._waiting:
-                await asyncio.sleep(PAUSE_S if self._may_write else BACKOFF_MAX_S)
+            while self._waiting or self._refused:
+                await asyncio.sleep(PAUSE_S if self.is_busy() else BACKOFF_MAX_S)
+                if not self._refused or self._now() >= retry_at:
+                    self._waiting |= self._refused
+                    retry_at = self._now() + REFUSED_PAUSE_S
                 if self._waiting and self._may_write:
-                    await self._store_batch()
+                    await self._store(self._next_batch())
         finally:
             self._is_running = False
 
-    async def _store_batch(self) -> None:
+    def _next_batch(self) -> list[LetterRow]:
         size_bytes = 0
         for row in list(islice(self._waiting.values(), BATCH_LETTERS)):
             self._batch[row.key] = self._waiting.pop(row.key)
             if (size_bytes := size_bytes + row.size_bytes) >= BATCH_BYTES:
                 break
+        return list(self._batch.values())
+
+    async def _store(self, rows: list[LetterRow]) -> None:
+        """Store letters of the batch. After a refusal, halve them to find those that caused it."""
+        try:
+            await self._write_until_answered(rows)
+        except QuorateError as error:
+            if half := len(rows) // 2:
+                await self._store(rows[:half])
+                await self._store(rows[half:])
+            else:
+                self._refused[rows[0].key] = self._batch.pop(rows[0].key)
+                self._group.error_log.failed(REFUSED, error, is_pending=lambda: bool(self._refused))
+            return
+        self.stored_total += len(rows)
+        for row in rows:
+            del self._batch[row.key]
+            self._refused.pop(row.key, None)
+            row.on_stored()
+
+    async def _write_until_answered(self, rows: list[LetterRow]) -> None:
+        # A repeat must not bring back a letter that was retried or discarded meanwhile.
+        request_id = self._new_request_id()
         error_log = self._group.error_log
         on_error = [partial(error_log.failed, STORING)]
         backoff = Backoff(PAUSE_S, max_s=BACKOFF_MAX_S, on_error=on_error)
         try:
-            while self._batch:
+            while True:  # until the host stops
                 async with backoff:
-                    await self._write(size_bytes)
-                    error_log.succeeded(STORING)
-                    self.stored_total += len(self._batch)
-                    for row in self._batch.values():
-                        row.on_stored()
-                    self._batch = {}
-        except QuorateError as error:  # these letters stay in memory, and hold up no others
-            error_log.failed(STORING, error)
-            self._batch = {}
+                    return await self._write(rows, request_id)
+        finally:
+            error_log.succeeded(STORING)
 
-    async def _write(self, size_bytes: int) -> None:
+    async def _write(self, rows: list[LetterRow], request_id: str) -> None:
         writes: list[commands.Command] = []
         uploads: list[bytes] = []
-        for key, message, kind, _ in self._batch.values():
+        for key, message, kind, _ in rows:
             body = message.body
             if len(body) > BATCH_BYTES:
                 uploads.append(body := await self._group.large.upload(body))
@@ -180,7 +205,4 @@ class DeadLetterWriter(TaskOwner):
                 commands.put(key, value, ns=AGENT_MESSAGES),
             ]
         command = commands.with_uploads(uploads, commands.txn([], writes))
-        # A repeat must not bring back a letter that was retried or discarded meanwhile.
-        request = blake2b(next(iter(self._batch)).encode(), digest_size=16).digest()
-        command = commands.once(request, command[0], command)
-        await propose_or_raise(self._group, command, size_bytes, None, STORING)
+        await self._propose(request_id, command, sum(row.size_bytes for row in rows), STORING)

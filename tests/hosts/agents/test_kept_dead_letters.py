@@ -7,8 +7,10 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.machine import ops
+from quorate.core.machine import commands, ops
+from quorate.core.values import codec
 from quorate.hosts.agents.messaging import dead_letter_writer, kept_tells
+from quorate.hosts.agents.messaging.dead_letter_writer import DeadLetterWriter
 from quorate.hosts.agents.model import durable_message
 from quorate.hosts.operations import agents as http
 from quorate.hosts.server.rpc import agents as rpc
@@ -23,6 +25,7 @@ TEXT = "x" * 1000
 JAMS = []
 ONCE = {"delivery": "exactly_once", "retry": 1}
 LETTERS = "quorate.hosts.agents.messaging.dead_letters"
+WRITER = "quorate.hosts.agents.messaging.dead_letter_writer"
 STORED = "quorate.hosts.agents.reminders.stored_dead_letters"
 
 
@@ -173,10 +176,10 @@ async def test_letters_outlast_their_host_with_their_ids(monkeypatch, kind, endi
 
 
 async def test_a_batch_that_is_repeated_brings_back_no_discarded_letter(monkeypatch):
-    propose = dead_letter_writer.propose_or_raise
+    propose = DeadLetterWriter._propose
 
     async def lose_the_answer(*args):
-        monkeypatch.setattr(dead_letter_writer, "propose_or_raise", propose)
+        monkeypatch.setattr(DeadLetterWriter, "_propose", propose)
         await propose(*args)
         (letter,) = host.agents.dead_letters()
         await letter.discard()
@@ -185,10 +188,36 @@ async def test_a_batch_that_is_repeated_brings_back_no_discarded_letter(monkeypa
     async with VirtualCluster.local(1) as cluster:
         host = cluster.hosts["a"]
         await start(cluster)
-        monkeypatch.setattr(dead_letter_writer, "propose_or_raise", lose_the_answer)
+        monkeypatch.setattr(DeadLetterWriter, "_propose", lose_the_answer)
         await send(host, "plain")
         assert host.runtime.agents.parts.dead_letters.writer.stored_total == 1
         assert not host.agents.dead_letters()
+
+
+@pytest.mark.parametrize("refuser", ["host", "state machine"])
+async def test_a_letter_that_is_refused_is_reported_and_costs_no_other(monkeypatch, refuser):
+    def spoil(uploads, txn):
+        if b"spoiled" not in codec.dumps(txn):
+            return txn
+        if refuser == "host":
+            raise quorate.LimitExceeded("it is too large")
+        return commands.txn([], [commands.put("key", b"", lease=12345)])
+
+    async with VirtualCluster.local(1) as cluster:
+        host = cluster.hosts["a"]
+        letters = host.runtime.agents.parts.dead_letters
+        await start(cluster)
+        with monkeypatch.context() as patch:
+            patch.setattr(commands, "with_uploads", spoil)
+            for text in ("one", "two", "spoiled", "three"):
+                host.agents.get("printer").options(**ONCE).tell.jam(text)
+            await pause(1)
+            assert (letters.unstored_count, len(host.agents.dead_letters())) == (1, 4)
+            await pause(2 * dead_letter_writer.REFUSED_PAUSE_S)
+            assert "dead letter" in str((await host.health()).problems)
+        await pause(2 * dead_letter_writer.REFUSED_PAUSE_S)
+        assert (letters.unstored_count, len(host.agents.dead_letters())) == (0, 4)
+        assert not await problems(host)
 
 
 @pytest.mark.parametrize("is_named", [True, False])
@@ -289,9 +318,22 @@ async def test_health_reports_a_dead_letter_once_it_is_old(monkeypatch, kind):
             {"kind": "plain", "ending": "stop"},
         ),
         (
-            ("quorate.core.machine.commands.once", lambda _, __, command, *___: command),
+            ("quorate.core.group.idempotency.IdempotentProposer.name", lambda *_: None),
             test_a_batch_that_is_repeated_brings_back_no_discarded_letter,
             {},
+        ),
+        (
+            (f"{WRITER}.raise_for", lambda result, _: result),
+            test_a_letter_that_is_refused_is_reported_and_costs_no_other,
+            {"refuser": "state machine"},
+        ),
+        (
+            (
+                f"{STORED}.same_version",
+                lambda row, ns: commands.compare("none", "exists", "=", False, ns),
+            ),
+            test_the_letter_of_an_unnamed_agent_is_sent_once_or_stays,
+            {"fault": "two operators", "sends": 1},
         ),
     ],
 )
