@@ -23,7 +23,12 @@ from quorate.core.values.value_checks import writable
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.messaging.dead_letter_writer import DeadLetterWriter, LetterRow
 from quorate.hosts.agents.model import durable_message
-from quorate.hosts.agents.model.durable_message import WHY_CHARS_MAX, DurableMessage, dead_key
+from quorate.hosts.agents.model.durable_message import (
+    CLIENT,
+    WHY_CHARS_MAX,
+    DurableMessage,
+    dead_key,
+)
 from quorate.hosts.agents.model.envelope import decode_call
 from quorate.hosts.agents.model.message import Message, Sender
 
@@ -280,6 +285,7 @@ class DeadLetters:
             send: Retries the tell for as long as it is not stored.
         """
         message = message._replace(why=writable(letter.why[:WHY_CHARS_MAX]) or "unknown")
+        message = message if message.sender else message._replace(origin=letter.sender)
         key = self._next_key(letter, message)
         listed = dead_key(message, key)
         handle = letter_id(f"{key} 1")
@@ -310,8 +316,7 @@ class DeadLetters:
         """Return a new key. Each sender and priority has its own line, as in `key_of`."""
         self.total += 1
         self._process = self._process or f"{self._group.new_id():016x}"
-        is_clients = letter.sender == "client" and not message.sender
-        line = "client" if is_clients else f"host{letter_id(letter.sender)}"
+        line = CLIENT if message.origin == CLIENT else f"host{letter_id(letter.sender)}"
         priority = (message.options or {}).get("priority", "normal")
         suffix = "" if priority == "normal" else f".{priority}"
         return f"{letter.target}*{line}{suffix}*{self._process}{self.total:010x}"

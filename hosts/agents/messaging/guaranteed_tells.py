@@ -53,6 +53,7 @@ from quorate.hosts.agents.messaging.stored_tells import STORED_OPTIONS, stored_f
 from quorate.hosts.agents.messaging.tell_queues import SENT, PendingTell, TellQueues
 from quorate.hosts.agents.model import envelope as wire
 from quorate.hosts.agents.model.durable_message import (
+    CLIENT,
     RETRY,
     DurableMessage,
     key_of,
@@ -476,6 +477,7 @@ class GuaranteedSender(TaskOwner):
             Overloaded: This host has no room for it, so the client keeps it.
         """
         self._group.failures.totals["messages"] += 1  # the client has logged it
+        durable = durable._replace(sender="", origin=CLIENT)
         if "request_id" in options or len(durable.body) + len(durable.start) > STORED_BYTES_MAX:
             self._dead_letters.check_room(target, in_group=False)
             options = {name: value for name, value in options.items() if name != CALLER}
@@ -484,19 +486,17 @@ class GuaranteedSender(TaskOwner):
             )
             tell = PendingTell("", target, durable.method, durable.body, options, retry)
             stored = {name: options[name] for name in STORED_OPTIONS if name in options}
-            self._keep_dead(tell, "client", durable._replace(sender="", options=stored or None))
+            self._keep_dead(tell, CLIENT, durable._replace(options=stored or None))
             return
         priority = options.get("priority", "normal")  # each has its own line, as in `key_of`
-        line = "client" if priority == "normal" else f"client.{priority}"
+        line = CLIENT if priority == "normal" else f"{CLIENT}.{priority}"
         key = f"{target}*{line}*{id_[-8:].encode().hex()}{letter_id(id_)}"
         record = self._directory.peek(target)
         command = commands.txn(
             [still_absent(key, AGENT_MESSAGES)],
             [
                 list_as_dead(durable, key, record.kind if record else ""),
-                commands.put(
-                    key, codec.dumps([0, durable._replace(sender="").encode()]), ns=AGENT_MESSAGES
-                ),
+                commands.put(key, codec.dumps([0, durable.encode()]), ns=AGENT_MESSAGES),
             ],
         )
         size_bytes = len(durable.body) + len(durable.start) + len(durable.why)

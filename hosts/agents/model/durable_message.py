@@ -34,6 +34,8 @@ TURN_RETRY: Final = Retry(8, delay=0.5, delay_max=60, on=Unavailable)
 NOBODY_S: Final = 30.0
 """A message for a name that no agent has becomes a dead letter after this time."""
 WHY_CHARS_MAX: Final = 2000
+CLIENT: Final = "client"
+"""The `origin` of a client's dead letter, and the name of its line."""
 HOOKS: Final = {"on_reminder": "reminder", "on_down": "down"}
 """The hooks whose calls can become dead letters, and the `kind` of those."""
 
@@ -69,6 +71,8 @@ class DurableMessage(NamedTuple):
     """Whether its sender named no `delivery`."""
     is_awaited: bool = False
     """Whether it waits for the ask that follows it. Only the previous release sets this."""
+    origin: str = ""
+    """The sender that a dead letter shows if no agent sent it: `client`, or `host` and its ID."""
 
     def retried(self, retry: Retry) -> DurableMessage:
         """Return the message with this retry policy."""
@@ -76,7 +80,7 @@ class DurableMessage(NamedTuple):
         return self._replace(tries=tries, delay_ms=delay_ms, delay_max_ms=delay_max_ms, on=on)
 
     def encode(self) -> bytes:
-        return codec.dumps(list(self))
+        return codec.dumps(list(self if self.origin else self[:-1]))
 
 
 def retry_fields(retry: Retry) -> tuple[int, int, int, str]:
@@ -89,6 +93,14 @@ def retry_fields(retry: Retry) -> tuple[int, int, int, str]:
 def hook_of(key: str, message: DurableMessage) -> str:
     """Return the `kind` of a stored hook call, or "" for a message. Only the key can be trusted."""
     return HOOKS.get(message.method, "") if key.split("*")[1].startswith("on_") else ""
+
+
+def sender_of(key: str, message: DurableMessage) -> str:
+    """Return the sender that a dead letter shows."""
+    if message.sender or message.origin:
+        return message.sender or message.origin
+    # 0.5.0 stored no `origin`, and only the letters of clients in this line.
+    return CLIENT if key.split("*")[1] == CLIENT else ""
 
 
 def read_message(data: bytes) -> DurableMessage | None:

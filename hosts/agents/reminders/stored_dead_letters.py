@@ -30,9 +30,9 @@ from quorate.hosts.agents.model.durable_message import (
     DEAD,
     DurableMessage,
     hook_of,
-    line_of,
     list_as_dead,
     read_message,
+    sender_of,
     target_of,
 )
 from quorate.hosts.agents.model.names import home_of
@@ -173,9 +173,7 @@ class StoredDeadLetters:
 
     def _describe(self, key: str, message: DurableMessage) -> DeadLetter:
         kind = hook_of(key, message) or "tell"
-        sender = "client" if "*client" in line_of(key) else message.sender
-        if not sender and "*host" in line_of(key):
-            sender = f"host {message.host}"
+        sender = sender_of(key, message)
         at = self._group.time.to_wall_ms(message.at_ms) / 1000
         return DeadLetter(at, target_of(key), message.method, kind, sender, message.why)
 

@@ -175,6 +175,21 @@ async def test_letters_outlast_their_host_with_their_ids(monkeypatch, kind, endi
         assert [(one.handle, one.id, one.sender, one.args) for one in stored] == letters
 
 
+@pytest.mark.parametrize(
+    ("line", "fields", "shown"),
+    [
+        ("1f", {"sender": "clerk"}, "clerk"),
+        ("1f", {"origin": "host b"}, "host b"),
+        ("hostile", {}, ""),
+        ("client", {}, "client"),  # as 0.5.0 stored it
+    ],
+)
+def test_a_stored_letter_has_recorded_its_sender(line, fields, shown):
+    message = durable_message.DurableMessage(0, "a", "", 0, "jam", b"")._replace(**fields)
+    stored = durable_message.read_message(codec.dumps([0, message.encode()]))
+    assert durable_message.sender_of(f"printer*{line}*0", stored) == shown
+
+
 async def test_a_batch_that_is_repeated_brings_back_no_discarded_letter(monkeypatch):
     propose = DeadLetterWriter._propose
 
