@@ -8,7 +8,7 @@ from collections.abc import Callable
 from itertools import batched
 from typing import Final
 
-from quorate.core.errors import QuorateError
+from quorate.core.errors import QuorateError, Unavailable
 from quorate.hosts.agents.model.envelope import IDS_MAX
 from quorate.hosts.agents.model.message import TELL_KEPT_S
 from quorate.hosts.client.connection import ClusterLink
@@ -17,7 +17,7 @@ from quorate.hosts.client.frames import PassedTell
 CALL_S: Final = 15.0
 PAUSE_S: Final = 0.2
 MISSING_S: Final = TELL_KEPT_S
-"""How long no host may know of a tell before it is given up. It may be on its way, or cut off."""
+"""How long no host may confirm a tell before it is given up. It may be on its way, or cut off."""
 
 OnEnd = Callable[[str], object]
 """Gets "" when the tell has ended, or else why it is lost."""
@@ -47,11 +47,15 @@ class PassedTells:
         link = self._link
         missing_since: dict[int, float] = {}
         while tells and not link.closed:
+            why = f"no host has a record of it since host {origin!r} stopped"
+            missing_max_s = MISSING_S
+            ended: list[int] = []
+            found: list[int] = []
             try:
                 ended, found = await link.read("agents.tell_status", CALL_S, origin, list(tells))
-            except QuorateError:  # it says nothing about the tells
-                await asyncio.sleep(PAUSE_S)
-                continue
+            except QuorateError as error:
+                why = f"its status could not be read since host {origin!r} stopped: {error}"
+                missing_max_s = MISSING_S if isinstance(error, Unavailable) else 0
             now = link.loop.time()
             for number in tells.keys() & ended:
                 tells.pop(number)("")
@@ -62,7 +66,7 @@ class PassedTells:
                 if number not in unfinished
             }
             for number, since in missing_since.items():
-                if now - since >= MISSING_S:
-                    tells.pop(number)(f"no host has a record of it since host {origin!r} stopped")
-            if not (ended or unfinished):
+                if now - since >= missing_max_s:
+                    tells.pop(number)(why)
+            if tells and not (ended or unfinished):
                 await asyncio.sleep(PAUSE_S)
