@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
+from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.calls.acting_instance import acting_instance
@@ -23,6 +24,7 @@ from quorate.core.errors import (
     QuorateError,
     StartFailed,
     Timeout,
+    Unavailable,
     UsageError,
 )
 from quorate.core.structures.dicts import totals
@@ -67,6 +69,8 @@ ON_STOP_TIMEOUT_S: Final = 5.0
 ENDING_S: Final = 2.0
 """How long a turn may take to end when the host stops."""
 CALL_TIMEOUT_S: Final = 5.0
+STOP_ATTEMPTS_MAX: Final = 5
+STOP_PAUSE_S: Final = 0.2
 REASON_CHARS_MAX: Final = 300
 TRIAL_CHECK_S: Final = 0.1
 SLICES: Final = 10
@@ -250,12 +254,13 @@ class Activations:
     async def _stop_binding(self, activation: Activation, reason: str) -> None:
         """Stop an agent in the Raft group, retrying until the lease would have expired anyway.
 
+        A lease can outlast an outage, so the retries also go on while the activation is here.
         The agent is not reactivated meanwhile, because a late stop would hit the new activation.
         """
         name = activation.name
         self._failed_starts[name] = activation.epoch
         try:
-            for _ in range(5):
+            for attempts in count(1):
                 try:
                     await self.bindings.stop(
                         name,
@@ -266,7 +271,10 @@ class Activations:
                     )
                     return
                 except QuorateError as error:
-                    if error.outcome == "not_applied" and not isinstance(error, Timeout):
+                    is_refused = error.outcome == "not_applied" and not isinstance(error, Timeout)
+                    if isinstance(error, Unavailable) and self.live.get(name) is activation:
+                        await asyncio.sleep(STOP_PAUSE_S)
+                    elif is_refused or attempts >= STOP_ATTEMPTS_MAX:
                         return
         finally:
             if self._failed_starts.get(name) == activation.epoch:

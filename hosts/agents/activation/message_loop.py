@@ -151,7 +151,7 @@ async def _handle_messages(activation: Activation) -> None:
     shared_batch_s = 0.0
     # Each wait is followed by `continue`, because anything may have changed meanwhile.
     while activation.status not in OVER:  # a turn may have swallowed the cancellation
-        if activation.has_unreported_stop:
+        if activation.has_unreported_stop and not _is_stop_in_doubt_while_degraded(activation):
             await _resolve_stop(activation)
             if activation.stop_reason is not None and activation.alive:
                 host.on_stops_itself(activation, activation.stop_reason)
@@ -215,6 +215,11 @@ async def _handle_messages(activation: Activation) -> None:
             await asyncio.sleep(activation.throttle_s)
 
 
+def _is_stop_in_doubt_while_degraded(activation: Activation) -> bool:
+    """Return whether the agent serves on, until a majority can tell if its stop has committed."""
+    return activation.degraded and activation.state.in_doubt and activation.stop_reason is None
+
+
 async def _resolve_stop(activation: Activation) -> None:
     """Set `stop_reason` if the turn that asked for the stop has committed.
 
@@ -228,6 +233,8 @@ async def _resolve_stop(activation: Activation) -> None:
             await asyncio.sleep(SETTLE_PAUSE_S)
     if activation.stop_reason is None:
         activation.stop_reason = activation.recorded_stop()
+    if _is_stop_in_doubt_while_degraded(activation):
+        return
     if activation.stop_reason is not None:
         until = host.now() + RETRY_WAIT_S
         while activation.move is not NO_MOVE or (not activation.queue and host.now() < until):

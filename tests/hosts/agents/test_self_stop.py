@@ -1,7 +1,8 @@
 """An agent that calls `self.stop()` stops if and only if that turn commits."""
 
 import asyncio
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
+from functools import partial
 
 import pytest
 
@@ -38,6 +39,10 @@ class Cart(quorate.Agent):
 
 class KeptCart(Cart):
     keep_state = True
+
+
+class DegradedCart(Cart):
+    partition = "degraded"
 
 
 @asynccontextmanager
@@ -80,6 +85,56 @@ async def test_a_stop_follows_a_commit_whose_outcome_was_unknown(is_applied):
         assert await cart.items() == (0 if is_applied else 1)
 
 
+@pytest.mark.heavy_if(lambda cls, is_applied: (cls, is_applied) != (DegradedCart, True))
+@pytest.mark.parametrize("is_applied", [False, True])
+@pytest.mark.parametrize("cls", [Cart, DegradedCart])
+async def test_a_stop_follows_an_outcome_that_stays_unknown_in_an_outage(cls, is_applied):
+    async def commit_in_outage(*args, **options):
+        patch.undo()
+        delayed.append(partial(commit, *args, **options))
+        await cluster.kill("a")
+        await cluster.kill("c")
+        raise quorate.OutcomeUnknown("no answer")
+
+    async def bind_after_commit(*args, **options):
+        await group.read_point("linearizable", 1)
+        if is_applied and delayed:
+            await delayed.pop()()
+        return await bind(*args, **options)
+
+    commit, bind, delayed = Bindings.commit, Bindings.bind, []
+    async with cart_on_b(cls) as (cluster, _, _):
+        agents = cluster.hosts["b"].agents
+        group = cluster.hosts["b"].runtime.group
+        with pytest.MonkeyPatch.context() as patch, pytest.MonkeyPatch.context() as lasting:
+            patch.setattr(Bindings, "commit", commit_in_outage)
+            lasting.setattr(Bindings, "bind", bind_after_commit)
+            with pytest.raises(quorate.OutcomeUnknown):
+                await agents.get(cls, "cart").check_out()
+            await pause(20)
+            await cluster.restart("a")
+            await pause(15)
+            with suppress(quorate.AgentNotFound):
+                assert await agents.get("cart").items() == 1
+            await pause(10)
+        assert ("paid" in seen, not await agents.list()) == (is_applied, is_applied)
+
+
+async def test_a_committed_stop_outlasts_an_outage():
+    async with cart_on_b() as (cluster, _, cart):
+        with pytest.MonkeyPatch.context() as patch:
+            lose_next_answer(patch, is_applied=True)
+            with pytest.raises(quorate.OutcomeUnknown):
+                await cart.check_out()
+        await pause(1)
+        await cluster.kill("a")
+        await cluster.kill("c")
+        await pause(40)
+        await cluster.restart("a")
+        await pause(20)
+        assert seen == ["checked out", "paid"] and not await cluster.hosts["b"].agents.list()
+
+
 async def test_the_retry_of_a_stopping_turn_gets_its_result_before_the_stop():
     async with cart_on_b() as (_, host, cart):
         with pytest.MonkeyPatch.context() as patch:
@@ -107,6 +162,13 @@ def test_injected_bug_a_stop_is_not_recorded(monkeypatch):
     monkeypatch.setattr(activation, "record_stop", lambda *_, **__: None)
     with pytest.raises(AssertionError):
         run_test(test_a_stop_follows_a_commit_whose_outcome_was_unknown, is_applied=True)
+
+
+def test_injected_bug_a_degraded_agent_forgets_its_stop(monkeypatch):
+    monkeypatch.setattr(message_loop, "_is_stop_in_doubt_while_degraded", lambda _: False)
+    test = test_a_stop_follows_an_outcome_that_stays_unknown_in_an_outage
+    with pytest.raises(AssertionError):
+        run_test(test, cls=DegradedCart, is_applied=True)
 
 
 def test_injected_bug_a_stop_does_not_wait_for_the_retry(monkeypatch):
