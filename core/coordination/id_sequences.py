@@ -1,13 +1,16 @@
 """Sequences of unique numbers, reserved in blocks to avoid a write for each number.
 
 Numbers come only from a block whose increment was confirmed. A block leaves a gap if its
-confirmation is lost or its handle is dropped.
+confirmation is lost or its handle is dropped. The body of a run records each number.
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
+from functools import partial
 from typing import Final
 
+from quorate.core.calls.caller import Resource, current_caller, take_over_read, unrecorded
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import argument_checks
 from quorate.core.system.tasks import time_limit
@@ -19,12 +22,18 @@ class Numbers:
     """A generator of numbers that are unique in the cluster. Get one from `KV.sequence`."""
 
     def __init__(
-        self, way: GroupTransport, add: Callable[[int, float], Awaitable[int]], block: int
+        self,
+        way: GroupTransport,
+        add: Callable[[int, float], Awaitable[int]],
+        block: int,
+        resource: Resource,
     ) -> None:
         argument_checks.integer("block", block, 1, BLOCK_NUMBERS_MAX)
         self._transport = way
         self._add = add
         self._block = block
+        self._resource = resource
+        self._creator = current_caller.get()
         self._given: int = 0
         self._last: int = 0
         self._fetched_in = way.group_changes
@@ -44,6 +53,18 @@ class Numbers:
             Unavailable: The cluster did not answer in time.
         """
         self._transport.own_loop.check()
+        if (caller := current_caller.get()) is None:
+            return await self._next(timeout)
+        if record := take_over_read(self, "next", partial(self._next, timeout)):
+            number = await record
+            if self._given < number <= self._last:  # the replay has got this block back too
+                self._given = number
+            return number
+        # A replay would get a used block back, which only the body's own generator may have.
+        with nullcontext() if caller is self._creator else unrecorded():
+            return await self._next(timeout)
+
+    async def _next(self, timeout: float | None) -> int:
         if self._is_used_up():
             seconds = self._transport.seconds(timeout)
             async with (

@@ -544,7 +544,10 @@ class KV:
             UsageError: `key` is not a string, or `block` is out of range.
         """
         key = check_text(key)
-        return Numbers(self._group, lambda by, s: self.increment(key, by, timeout=s), block)
+        resource = self._resource._replace(name=f"{self._resource.name} {key}")
+        return Numbers(
+            self._group, lambda by, s: self.increment(key, by, timeout=s), block, resource
+        )
 
     @write("txn")
     async def txn(
