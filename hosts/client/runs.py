@@ -11,6 +11,7 @@ from itertools import starmap
 from typing import Any, cast
 
 from quorate.core.calls.background_calls import call_context
+from quorate.core.calls.caller import check_read
 from quorate.core.calls.pagination import Page, Pages, following
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
@@ -109,6 +110,7 @@ class RemoteRunHandleService:
         return RemoteStream(self._transport.link, "run.watch", self.id, cursor=after)
 
     def pieces(self, after: int, channel: str) -> RemoteStream:
+        check_read("a run's stream through a client")
         stream = (self.id, channel) if channel else self.id
         return RemoteStream(self._transport.link, "run.pieces", stream, cursor=after)
 

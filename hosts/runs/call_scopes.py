@@ -123,6 +123,12 @@ def current_scope() -> StepScope | BodyScope | None:
     return job.scope
 
 
+def release_host() -> None:
+    """Call `StepScope.release_host` in the internal step of a read that waits for another run."""
+    if isinstance(scope := current_scope(), StepScope):
+        scope.release_host()
+
+
 def note_delay(error: Exception) -> None:
     """Show why a call is being repeated, as the last error of the running step."""
     if (step := current_step.get()) is not None:

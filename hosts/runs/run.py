@@ -7,7 +7,7 @@ from quorate.core.calls.caller import Resource, check_read, recorded, take_over_
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.values import codec
 from quorate.core.values.typed.details import EncodedValue
-from quorate.hosts.runs.call_scopes import BodyScope, StepScope, current_scope
+from quorate.hosts.runs.call_scopes import BodyScope, current_scope, release_host
 from quorate.hosts.runs.result_metadata import note_of, read_result, with_note
 from quorate.hosts.runs.retention import next_erasures
 from quorate.hosts.runs.rows import check_channel, check_name
@@ -138,8 +138,7 @@ class Run[R](Awaitable[R]):
         return read_result(await self._service.answer(), self._made)
 
     async def _encoded_answer(self) -> tuple[bytes, str]:
-        if isinstance(scope := current_scope(), StepScope):
-            scope.release_host()
+        release_host()
         answer = await self._service.answer()
         if note := note_of(answer):
             answer = list(answer)

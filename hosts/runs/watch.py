@@ -6,10 +6,12 @@ reader needs no buffer. An iteration ends when the run ends.
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from itertools import islice
 from typing import Any, NamedTuple, Self
 
+from quorate.core.calls.caller import Resource, take_over_read
 from quorate.core.errors import (
     NotFound,
     QuorateError,
@@ -48,8 +50,12 @@ from quorate.hosts.user_code.value_validation import loaded
 lazy from quorate.core.group.group import Group
 lazy from quorate.core.group.subscriptions import Subscription
 lazy from quorate.core.machine.records import KvRecord
+lazy from quorate.hosts.runs.call_scopes import release_host
 
 AGAIN_S = 0.1
+BATCH_ROWS = 64
+BATCH_BYTES = 64 << 10
+"""The limits of the items that are read at once. A body records each batch with one commit."""
 
 
 class Progress(NamedTuple):
@@ -267,35 +273,65 @@ class RunWatch(_Follower):
 class RunPieces(_Follower):
     """The async iterator of `run.pieces()`. `cursor` is the number of items read.
 
-    If the run failed, the iterator raises its error after the last item.
+    If the run failed, the iterator raises its error after the last item. A body records what it
+    reads, because the run may be retried, continued or replaced before a replay.
     """
 
     def __init__(self, group: Group, id_: str, after: int, channel: str = "") -> None:
         super().__init__(group, id_, after)
-        self._row: deque[Piece] = deque()
+        self._resource = Resource(id_, is_own=False)
+        self._batch: deque[Piece] = deque()
         self._failure: QuorateError | None = None
         self._prefix = f"{id_}*!" if channel else f"{id_}*"
         self._key, self._read = (events_key, read_events) if channel else (pieces_key, read_pieces)
 
     async def __anext__(self) -> Any:
-        while not self._row:
+        if not self._batch:
+            query = f"pieces {self._prefix} {self.cursor}"
+            record = take_over_read(self, query, self._next_batch_for_body)
+            self.cursor, pieces = await (record or self._next_batch())
+            if not pieces:
+                raise StopAsyncIteration
+            self._batch.extend(pieces)
+        piece = self._batch.popleft()
+        self.cursor += 1
+        return TakenBack(piece) if isinstance(piece, int) else codec.decode_value(piece)
+
+    def _next_batch_for_body(self) -> Awaitable[tuple[int, list[Piece]]]:
+        release_host()
+        return self._next_batch()
+
+    async def _next_batch(self) -> tuple[int, list[Piece]]:
+        """Wait for items, and return the cursor before them too. There are none at the end."""
+        while True:
             run = await self._run()
-            start = self._key(self._id, self.cursor + 1)
-            machine = self._group.machine
-            if found := machine.kv_range(prefix=self._prefix, start=start, ns=PIECES, limit=1):
-                last, _, pieces = self._read(found[0])
-                self.cursor = max(self.cursor, last - len(pieces))  # earlier ones were deleted
-                self._row.extend(pieces[self.cursor - last :])
-            elif run.is_over:
-                self._failure = None if run.error is None else error_of(run.error)
-                raise StopAsyncIteration if self._failure is None else self._failure
-            elif is_reported(run):
+            cursor, pieces = self._stored_batch()
+            if pieces or (run.is_over and run.error is None):
+                return cursor, pieces
+            if run.is_over and run.error is not None:
+                self._failure = error_of(run.error)
+                raise self._failure
+            if is_reported(run):
                 await check_suspension(self._group, self._id)
             else:
                 await self._wait(PIECES)
-        piece = self._row.popleft()
-        self.cursor += 1
-        return TakenBack(piece) if isinstance(piece, int) else codec.decode_value(piece)
+
+    def _stored_batch(self) -> tuple[int, list[Piece]]:
+        cursor = self.cursor
+        batch: list[Piece] = []
+        size_bytes = 0
+        start = self._key(self._id, cursor + 1)
+        rows = self._group.machine.kv_rows(self._prefix, PIECES, start=start, step=1)
+        for row in islice(rows, BATCH_ROWS):
+            last, _, pieces = self._read(row)
+            if not batch:
+                cursor = max(cursor, last - len(pieces))  # earlier ones were deleted
+            elif last - len(pieces) != cursor + len(batch):
+                break
+            batch += pieces[cursor + len(batch) - last :]
+            if (size_bytes := size_bytes + len(row.value)) >= BATCH_BYTES:
+                break
+        return cursor, batch
 
 
 def is_failure_of_run(items: RunPieces, error: QuorateError) -> bool:

@@ -91,17 +91,16 @@ RECORDED = {
     "KV": "get get_many get_record range ttl",
     "Layer": "get",
     "Lock": "holders",
+    "Numbers": "next",
     "Queue": "describe get list",
     "Registry": "count find list whereis",
-    "Run": "timeline",
+    "Run": "pieces timeline",
     "Runs": "count list retention schedules",
     "Store": "get get_entry keys siblings",
     "Topic": "dead_letters info",
     "*": "contains value",
 }
-"""`test_recorded_reads.py` and `test_repeated_work.py` replay these. `*` stands for any class."""
-APPEND_ONLY = {"Run": "pieces"}
-"""A replay reads the same items again."""
+"""`test_recorded_*.py` and `test_repeated_work.py` replay these. `*` stands for any class."""
 LOCAL = {
     "*": "statistics",
     "Agents": "classes kinds",
@@ -144,7 +143,6 @@ NOT_READS = {
     "Leases": "grant",
     "Limit": "take",
     "Members": "keep_voters readdress replace transfer",
-    "Numbers": "next",
     "Pool": "at prefer",
     "Registry": "keep_registered unregister",
     "Runs": "get pause_schedule resume_schedule schedule set_retention",
@@ -172,7 +170,7 @@ def methods():
 
 def test_every_public_method_is_classified():
     known = defaultdict(set)
-    for table in (RECORDED, APPEND_ONLY, LOCAL, NOT_READS):
+    for table in (RECORDED, LOCAL, NOT_READS):
         for cls, names in table.items():
             known[cls].update(names.split())
     for name in REFUSED:

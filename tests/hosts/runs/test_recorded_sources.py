@@ -4,8 +4,9 @@ import pytest
 
 import quorate
 from quorate.core.version import COMMAND_VERSION_MIN
+from quorate.hosts.runs.steps import current_run
 from tests.hosts.runs.hosts import pause
-from tests.hosts.runs.test_recorded_reads import SEEN, UNLOADED_S, cluster_of, start
+from tests.hosts.runs.test_recorded_reads import CODE, SEEN, UNLOADED_S, Shop, cluster_of, start
 from tests.scenarios import run_scenario
 
 pytestmark = [pytest.mark.slow, pytest.mark.runner(run=run_scenario, timeout_s=2000)]
@@ -73,3 +74,78 @@ async def test_a_run_from_before_the_switch_keeps_the_numbers_of_its_own_sequenc
         for _ in range(3):
             await replay(run)
         assert await run == [1, 2, 3]
+
+
+async def emit(words):
+    for word in words:
+        await quorate.emit(word)
+    if "fail" in words:
+        raise ValueError("declined")
+
+
+@pytest.mark.parametrize("first", [["a", "b"], ["a", "fail"]])
+async def test_a_replay_gets_the_same_items_from_a_run_that_was_replaced(first):
+    async def body(_, host):
+        if current_run.get().id == "other":
+            return await quorate.step("emit", emit, words)
+        SEEN.append(items := [])
+        try:
+            async for item in host.runs.get("other").pieces():
+                items.append(item)
+        except ValueError:
+            items.append("raised")
+        return await quorate.receive("go")
+
+    def start_other():
+        return host.runs.start(host.agents.get(Shop, "shop").order(), request_id="other")
+
+    async with cluster_of(1) as (_, host):
+        CODE["body"] = body
+        words = first
+        other = await start_other()
+        run = await start(host, body)
+        await pause(10)
+        await other.delete()
+        words = ["c"]
+        await (await start_other())
+        await replay(run)
+        assert [first + ["raised"] * ("fail" in first)] * 2 == SEEN
+
+
+async def test_a_body_that_waits_for_an_item_lets_its_agent_move():
+    async def body(_, host):
+        if current_run.get().id == "other":
+            return await quorate.step("emit", emit, await quorate.receive("go"))
+        return [item async for item in host.runs.get("other").pieces()]
+
+    async with cluster_of(3) as (_, host):
+        CODE["body"] = body
+        other = await host.runs.start(host.agents.get(Shop, "shop").order(), request_id="other")
+        run = await start(host, body)
+        await pause(5)
+        await host.agents.move("shop", "a", timeout=3)
+        await other.send("go", ["a", "b"])
+        assert await run == ["a", "b"]
+
+
+async def test_a_retry_continues_the_stream_of_a_failed_child():
+    async def body(shop, _):
+        if current_run.get().id != "r":
+            await quorate.step("first", emit, ["a"])
+            return await quorate.step("second", emit, words)
+        SEEN.append(items := [])
+        async for item in shop.me.order():
+            items.append(item)
+            await quorate.step(f"handle/{len(items)}", str, item)
+        return items
+
+    async with cluster_of(1) as (_, host):
+        words = ["fail"]
+        run = await start(host, body)
+        with pytest.raises(ValueError, match="declined"):
+            await run
+        words = ["b"]
+        await run.retry()
+        await run
+        first, *_, last = SEEN
+        assert first == last[:2] == ["a", "fail"] and last[-1] == "b"
