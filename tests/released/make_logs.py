@@ -152,6 +152,15 @@ def other_ttls(version):
         yield commands.once(bytes(16), ops.PUT, put, fingerprint)
 
 
+def large_only_with_marks(version):
+    """A value's marks can make it large, so that a reference is compared with an inline value."""
+    yield commands.put("key", ONE)
+    yield commands.txn(
+        [commands.compare("key", "value", "!=", hash_reference(ONE))],
+        [commands.put("differs", ONE)],
+    )
+
+
 SCENARIOS = {
     comparisons: (3, 4, 7, 9, 10, 11, 12),
     named_zones: (11, 12),
@@ -167,6 +176,7 @@ SCENARIOS = {
     stop_with_messages: (11, 12),
     expired_keys: (11, 12),
     other_ttls: (12,),
+    large_only_with_marks: (12,),
 }
 """The command versions for which each scenario is stored."""
 
