@@ -34,7 +34,7 @@ def _issued(result: Any) -> IssuedToken:
 
 def pack(result: Any) -> list[Any]:
     """Return a plain value from which `unpack` rebuilds the result."""
-    kind: Any = result.__class__
+    kind: Any = Event if issubclass(result.__class__, Event) else result.__class__
     if kind is DecodedValue:  # only its bytes have the marks of models and enums
         has_marks = result.load_marks or has_enum(result.data)
         return [0, result.plain, result.data] if has_marks else [0, result.plain]
