@@ -15,14 +15,16 @@ from typing import Any, Final, NamedTuple, cast
 from quorate.consistency.replica.states import flat
 from quorate.core.errors import CompareFailed, LimitExceeded, UsageError
 from quorate.core.structures.type_guards import as_list, is_list
-from quorate.core.values import value_checks
-from quorate.core.values.codec import show_parts
+from quorate.core.values import codec, marks, value_checks
+from quorate.core.values.typed.details import DecodedValue
 
 FORMAT: Final = 1
 STRONG: Final = "strong"
 """The name of the strand that the group writes."""
 NAME_BYTES_MAX: Final = 256
 TEXT_CHARS_MAX: Final = 256
+_VALUE_AT: Final = 4
+"""The position of the value in a row."""
 
 Version = dict[str, int]
 """Maps each strand to the number of its last included event."""
@@ -105,8 +107,8 @@ class Event[V = Any](NamedTuple):
         return other.seen.get(self.strand, 0) >= self.number
 
 
-class _Traced(Event):
-    """An event with a trace. The trace is not a field, because programs unpack events."""
+class _ExtendedEvent(Event):
+    """An event with a trace or a marked row. They are not fields: programs unpack events."""
 
     def _replace(self, **changes: Any) -> Any:  # pyright: ignore[reportIncompatibleMethodOverride]
         return in_trace(Event(*self)._replace(**changes), self.traceparent)
@@ -118,7 +120,7 @@ class _Traced(Event):
 def in_trace(event: Event, traceparent: object) -> Event:
     if not traceparent or not isinstance(traceparent, str):
         return event
-    made = _Traced(*event)
+    made = _ExtendedEvent(*event)
     vars(made)["_traceparent"] = traceparent
     return made
 
@@ -126,7 +128,7 @@ def in_trace(event: Event, traceparent: object) -> Event:
 def to_row(event: Event) -> list[Any]:
     """Return the row that is stored under the event's key."""
     seen = flat(event.seen)
-    if type(event) is _Traced:  # after the last pair
+    if event.traceparent:  # after the last pair
         seen.append(event.traceparent)
     return [
         FORMAT,
@@ -141,9 +143,34 @@ def to_row(event: Event) -> list[Any]:
     ]
 
 
+def encode_row(row: object) -> bytes:
+    """Encode a row of a log. Raises `UsageError`, `LimitExceeded`."""
+    return codec.encode_value(row, marks_enums=True)
+
+
+class _MarkedRow(list[Any]):
+    """A decoded row whose bytes may mark unset fields or enum members."""
+
+    data = b""
+
+
 def decoded(data: bytes | None) -> Any:
     """Decode a stored row. An unreadable event value does not affect the other fields."""
-    return None if data is None else show_parts(data, "the value of an event")
+    if data is None:
+        return None
+    row = codec.show_parts(data, "the value of an event")
+    if is_list(row) and (marks.UNSET in data or marks.has_enum(data)):
+        row = _MarkedRow(row)
+        row.data = data
+    return row
+
+
+def value_with_marks(event: Event) -> object:
+    """Return the value of a stored event as `read_as` takes it."""
+    if not (data := getattr(event, "_marked_row", b"")):
+        return event.value
+    load_row = codec.decode_with_bytes(data).load_marks
+    return DecodedValue(data, event.value, load_row and (lambda: load_row()[_VALUE_AT]))
 
 
 def from_row(log: str, strand: str, number: int, row: Any) -> Event | None:
@@ -156,7 +183,11 @@ def from_row(log: str, strand: str, number: int, row: Any) -> Event | None:
             event = Event(
                 log, strand, number, stamp, host, actor, value, correlation_id, by, event_id, vector
             )
-            return in_trace(event, seen[-1]) if len(seen) % 2 else event
+            event = in_trace(event, seen[-1]) if len(seen) % 2 else event
+            if isinstance(row, _MarkedRow):
+                event = event if event.traceparent else _ExtendedEvent(*event)
+                vars(event)["_marked_row"] = row.data
+            return event
         case _:
             return None
 

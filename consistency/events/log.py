@@ -42,7 +42,8 @@ from quorate.core.structures.dicts import totals
 from quorate.core.structures.type_guards import is_int
 from quorate.core.system.clock import countdown
 from quorate.core.telemetry import tracing
-from quorate.core.values import codec, typed
+from quorate.core.values import codec
+from quorate.core.values.stored_values import read_as
 from quorate.core.values.typed import UNTYPED, check_type
 
 _READ = "EventLog.read"
@@ -98,18 +99,22 @@ class AppendReceipt(NamedTuple):
 class _TypedEvents[V = Any](AsyncGenerator[Event[V]]):
     """Converts the values of a watch. A plain generator would end at the first wrong one."""
 
-    def __init__(self, events: AsyncGenerator[Event], kind: type[V]) -> None:
+    def __init__(self, events: AsyncGenerator[Event], kind: type[V] | None) -> None:
         self._events = events
         self._kind = kind
 
     async def asend(self, value: None) -> Event[V]:
+        check_read("the watch of an event log")
         event = await anext(self._events)
-        position = f"{event.log}/{event.strand}/{event.number}"
         if isinstance(event.value, Unreadable):
+            if self._kind is None:
+                return event
             raise event.value
-        return event._replace(
-            value=typed.read(event.value, self._kind, f"the value of {position!r}")
-        )
+        value = named.value_with_marks(event)
+        if self._kind is None and value is event.value:
+            return event
+        position = f"{event.log}/{event.strand}/{event.number}"
+        return event._replace(value=read_as(value, self._kind, f"the value of {position!r}"))
 
     async def athrow(self, *error: Any) -> Event[V]:
         return await self._events.athrow(*error)
@@ -199,8 +204,8 @@ class EventLog:
             timeout: Seconds to wait. Defaults to the host's `timeout_s`.
             request_id: Used as `event_id` if that is omitted.
             retry: A `Retry` policy or a number of attempts. All attempts use the same event ID.
-            **options: See `UpdateOptions`. `wait_for`, `replicas` and `durable=False` are for
-                weak appends, and make a log that names no level append eventually.
+            **options: See `UpdateOptions`. `wait_for`, `replicas` and `durable=False` need a
+                weak level, from the call, the log or its store.
 
         Returns:
             A receipt with the stored event.
@@ -461,15 +466,14 @@ class EventLog:
             An async generator of the events.
 
         Raises:
-            WrongType: A value does not match `type`. Iterating again continues after it.
+            WrongType: A value does not match `type`, or holds an enum member and needs one.
+                Iterating again continues after it.
             Unreadable: With `type`, this host cannot decode a value.
             Stopped: The host has stopped.
             Unavailable: The read level could not be satisfied.
         """
-        check_read("the watch of an event log")
         kind = check_type(type)
-        events = self._watch(from_, after, level, session)
-        return events if kind is None else _TypedEvents(events, kind)
+        return _TypedEvents(self._watch(from_, after, level, session), kind)
 
     async def _watch(
         self, from_: Place, after: Place, level: ReadLevel | None, session: Any

@@ -16,6 +16,7 @@ from quorate.consistency.events.event import (
     Keys,
     VersionConflict,
     decoded,
+    encode_row,
     from_row,
     to_row,
 )
@@ -231,7 +232,7 @@ class StrongStrand:
         return True
 
     def _put(self, key: str, value: object) -> commands.Command:
-        return commands.put(key, codec.encode_value(value), 0, self._ns)
+        return commands.put(key, encode_row(value), 0, self._ns)
 
     async def close(self) -> None:
         if self._runner is not None:

@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from quorate.consistency.events.event import STRONG, Event, decoded
+from quorate.consistency.events.event import STRONG, Event, decoded, encode_row
 from quorate.consistency.events.log_storage import EventReceipt
 from quorate.consistency.guarantees.levels import add_advice
 from quorate.consistency.guarantees.session import check_session
@@ -11,14 +11,14 @@ from quorate.consistency.guarantees.tokens import Past
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace
-from quorate.consistency.store.store import Store
+from quorate.consistency.store.store import UNCONVERTED, Store
 from quorate.consistency.store.writes import wait_for_actor
 from quorate.core.calls.caller import unrecorded
 from quorate.core.errors import NoQuorum, Unreadable
 from quorate.core.group.fenced_commands import refuse_weak_write
 from quorate.core.group.group import Group
 from quorate.core.group.submitter import Applied
-from quorate.core.values import codec
+from quorate.core.values.typed.details import DecodedValue
 
 
 class BaseLogStorage:
@@ -100,18 +100,19 @@ class StoreLogStorage(BaseLogStorage):
             return self.peek(key)  # the caller has awaited `wait_readable`
         try:
             with unrecorded():
-                return await self._store.get(
-                    key, type=object, level=level, session=session, timeout=timeout
+                row = await self._store.get(
+                    key, type=UNCONVERTED, level=level, session=session, timeout=timeout
                 )
         except Unreadable as error:
             return decoded(error.data or None)
+        return decoded(row.data) if isinstance(row, DecodedValue) else row
 
     def put_now(self, key: str, value: Any, timeout: float | None) -> Awaitable[EventReceipt]:
         plane = self._plane
         plane.check()
         refuse_weak_write(plane.group, self.store)
         deadline = plane.until(timeout)
-        update = plane.replica.put(self._keyspace.name, key, codec.encode_value(value))
+        update = plane.replica.put(self._keyspace.name, key, encode_row(value))
         return self._wait_durable(update, deadline)
 
     async def _wait_durable(self, update: Update, deadline: float) -> EventReceipt:

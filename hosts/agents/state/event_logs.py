@@ -18,6 +18,7 @@ from quorate.consistency.events.event import (
     VersionConflict,
     check_log_name,
     decoded,
+    encode_row,
     from_row,
     to_row,
 )
@@ -192,7 +193,7 @@ class ActivationStrand:
             place = codec.encode_value([made.strand, made.number])
             buffer.put(self._keys.event_id(made.event_id), place, wanted)
         key = self._keys.event(made.strand, number)
-        receipt = buffer.put(key, codec.encode_value(to_row(made)), wanted)
+        receipt = buffer.put(key, encode_row(to_row(made)), wanted)
         return Written(
             made, EventReceipt(wanted.durable, (storage.host,), lambda: receipt.token), False
         )
@@ -275,7 +276,7 @@ class StrongRecords:
             strand=STRONG, number=number + 1, stamp=self._storage.stamp(max(stamp, event.stamp))
         )
         strong = WriteSpec("strong")
-        buffer.put(self._keys.event(STRONG, made.number), codec.encode_value(to_row(made)), strong)
+        buffer.put(self._keys.event(STRONG, made.number), encode_row(to_row(made)), strong)
         if made.event_id is not None:
             place = codec.encode_value(made.number)
             buffer.put(self._keys.strong_id(made.event_id), place, strong)
