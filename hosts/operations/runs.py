@@ -538,15 +538,17 @@ class DeletedRun(Struct):
     f"DELETE {RUN}",
     python="Run.delete",
     command=Command(
-        "run delete", show=lambda body, _: "deleted" if body["deleted"] else "it does not exist"
+        "run delete",
+        "id --etag",
+        show=lambda body, _: "deleted" if body["deleted"] else "it does not exist",
     ),
 )
-async def delete(call: Call, request: OneRun) -> DeletedRun:
+async def delete(call: Call, request: RunWithEtag) -> DeletedRun:
     """Delete an ended run with its steps, messages and output.
 
     Its ID can then start a new run. Returns 409 if the run has not ended.
     """
-    run = call.host.runs.get(request.id)
+    run = require_etag(call.host.runs.get(request.id), request.etag)
     return DeletedRun(await unless_finished(call, f"run.delete\0{request.id}", run.delete))
 
 

@@ -281,6 +281,6 @@ async def erase(run: Run[Any]) -> None:
 
 
 def require_etag[R](run: Run[R], etag: str) -> Run[R]:
-    """Make `cancel` and `retry` of a new handle raise `Refused` if the run has another `etag`."""
+    """Make `cancel`, `retry` and `delete` of a new handle refuse a run with another `etag`."""
     service_of(run).etag = etag
     return run

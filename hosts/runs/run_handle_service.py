@@ -86,7 +86,7 @@ class RunHandleService:
         self._group = group
         self.id = id_
         self.etag = ""
-        """If it is set, `cancel` and `retry` raise `Refused` for a run with another `etag`."""
+        """If it is set, `cancel`, `retry` and `delete` refuse a run with another `etag`."""
         self.reported: tuple[description.Position | None, float] = None, 0.0
         """The position that the run's host has reported, and until when it is valid."""
 
@@ -347,6 +347,7 @@ class RunHandleService:
         outcome = OutcomeTracker()
         while first and record and record.create_revision == first.create_revision:
             run = read_run(record.value)
+            self._check_etag(run)
             if not run.is_over:
                 raise Refused(f"run {self.id!r} has not ended: cancel it, or wait for its end")
             key = open_key(run.agent, self.id)

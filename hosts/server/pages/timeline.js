@@ -88,7 +88,7 @@ function oneRun(run) {
           done: () => `The run ${run.id} was told to stop and undo its steps.`,
         }),
       again && (run.undo_waits || run.not_undone?.length > 0) && order("Discard", {
-        id: "discard", where: path`runs/${run.id}`, method: "DELETE",
+        id: "discard", where: path`runs/${run.id}` + query({ etag }), method: "DELETE",
         question: `Delete the run ${run.id} without undoing its steps? This cannot be undone.`,
         done: () => `The run ${run.id} was deleted.`,
       })),

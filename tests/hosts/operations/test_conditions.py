@@ -72,7 +72,7 @@ async def test_only_the_counted_jobs_are_purged_or_retried(host, session, url, /
 
 
 @on_a_host
-async def test_a_run_that_has_changed_is_neither_cancelled_nor_retried(host, session, url, /):
+async def test_a_run_that_has_changed_is_not_cancelled_retried_or_deleted(host, session, url, /):
     agent, request = await host.agents.start(Flaky, "flaky"), partial(host.request, id="r")
     flaky = await host.runs.start(agent.work(), request_id="r")
 
@@ -98,6 +98,12 @@ async def test_a_run_that_has_changed_is_neither_cancelled_nor_retried(host, ses
     await are_refused(while_open)
     await are_refused(while_ended)
     assert flaky.status in ("running", "waiting")
+    await flaky.send("go")
+    with suppress(ValueError):
+        await flaky
+    with pytest.raises(quorate.Refused, match="has changed"):
+        await request("runs.delete", etag=while_ended)
+    assert await request("runs.delete", etag=await etag()) == {"deleted": True}
 
 
 @on_a_host
