@@ -361,6 +361,6 @@ async def test_a_cut_off_reply_is_a_pair_with_its_reason_beside_it(tmp_path, mon
         await asyncio.to_thread(ask_blocking, address)
         async with httpx.AsyncClient(timeout=MAX_WAIT_S, trust_env=False) as http:
             described = (await http.get(f"http://{address}/v1/runs/{run.id}")).json()
-            assert is_pair(described["answer"]) and described["answer_note"] == "length"
+            assert is_pair(described["answer"], list) and described["answer_note"] == "length"
         shown = await in_terminal("stop\nlength\n", "advice", "--admin", address)
         assert shown == (0, "re stop\nre length\n", "(the reply was cut off: length)\n")

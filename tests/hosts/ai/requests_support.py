@@ -51,5 +51,5 @@ async def pad(reply: Reply) -> Reply:
     return result_metadata.with_note(reply._replace(output="x" * 1_100_000), reply.finish_reason)
 
 
-def is_pair(answer):
-    return type(answer) in (list, tuple) and len(answer) == len(answer[1]) == 2
+def is_pair(answer, kind=tuple):
+    return type(answer) is type(answer[1]) is kind and len(answer) == len(answer[1]) == 2

@@ -126,7 +126,7 @@ async def test_every_reader_learns_why_the_model_stopped(kind, reason):
         run = await runs.start(chat.say(reason))
         output, _ = reply = await run
         assert (output, reply.finish_reason) == (f"re {reason}", reason), "a reason is lost"
-        assert type(await runs.get(run.id)) is tuple
+        assert is_pair(await runs.get(run.id))
         for handle in (run, runs.get(run.id)):
             *_, end = [event async for event in events_of(handle)]
             assert end.reply.finish_reason == reason

@@ -54,11 +54,14 @@ class Seller(quorate.Agent):
         await self.agents.topic("t").publish("n", "sold")
 
 
-async def test_a_publish_is_strong_unless_it_has_a_weak_option():
+async def test_a_publish_is_strong_unless_it_names_a_weak_level():
     async with hosts(3) as (cluster, a, *_):
         topic = a.topic("t")
         assert (await topic.publish("n", 0)).achieved == "strong"
         assert (await topic.publish("n", 0, session=a.session())).achieved == "strong"
+        for option in ({"wait_for": 2}, {"durable": False}):
+            with pytest.raises(quorate.UsageError, match="only to weak writes"):
+                await topic.publish("n", 0, **option)
         assert (
             await topic.publish("n", 0, wait_for=2, consistency="eventual")
         ).achieved == "eventual"

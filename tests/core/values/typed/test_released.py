@@ -14,6 +14,11 @@ pytestmark = pytest.mark.slow
 STORED = json.loads(Path(__file__).with_name("released.json").read_text())
 DAMAGED = ("swapped aliases", "unvalidated default", "json field")
 """The release stored these in a form that does not give them back. They have another form now."""
+MARKED = (
+    *("strict", "invalid default", "dataclass in model", "discriminated", "named tuple"),
+    *("enum of tuples", "type alias", "times"),
+)
+"""These have a tuple or an unset field."""
 INTACT = [name for name in STORED if name not in DAMAGED]
 
 
@@ -25,8 +30,9 @@ def test_a_stored_value_is_read(name):
 
 @pytest.mark.parametrize("name", INTACT)
 def test_a_value_is_stored_as_before_apart_from_its_marks(name):
-    data = codec.without_details(codec.encode_value(EQUAL[name][0]), keeps_zones=True)
-    assert data.hex() == STORED[name]
+    data, stored = codec.encode_value(EQUAL[name][0]), bytes.fromhex(STORED[name])
+    assert (data != stored) == (name in MARKED)
+    assert codec.without_details(data, keeps_zones=True) == stored
 
 
 @pytest.mark.parametrize("name", DAMAGED)
