@@ -22,6 +22,7 @@ FINDINGS = {
 }
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize(
     ("hosts", "faults"),
     [

@@ -100,6 +100,7 @@ def test_idle_voters_get_no_notices_between_consecutive_writes(make_world):
     assert max((sent_by_leader(world) - before).values()) < 1.2 * WRITES
 
 
+@pytest.mark.heavy_if(lambda voters: voters == 5)
 @pytest.mark.parametrize("voters", [1, 3, 5])
 def test_an_idle_learner_gets_batches_and_catches_up(make_world, voters):
     world = make_world(voters, 2)

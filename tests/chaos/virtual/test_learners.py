@@ -82,6 +82,7 @@ async def assert_unreachable(carts, hosts):
                 await call()
 
 
+@pytest.mark.heavy_if(lambda voters: voters == 5)
 @pytest.mark.parametrize("voters", [1, 3, 5])
 async def test_a_learner_that_has_caught_up_is_healthy(voters):
     async with VirtualCluster.local(voters, **FAST) as cluster:
@@ -161,6 +162,7 @@ def test_an_injected_removal_without_the_check_discards_the_last_copy(monkeypatc
         run_test(test_the_last_copy_is_removed_only_by_force, wait_s=0)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("wait_s", [0, DEAD_AFTER_S + 8])
 @pytest.mark.parametrize(("count", "dead"), [(3, "c"), (5, "de")])
 async def test_dead_hosts_with_other_copies_are_removed_without_force(count, dead, wait_s):

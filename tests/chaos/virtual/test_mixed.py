@@ -38,6 +38,7 @@ def test_overriding_the_features_leaves_the_rest_of_the_draw():
     assert (narrowed.hosts, narrowed.stores) == (drawn.hosts, drawn.stores)
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 2)
 @pytest.mark.parametrize("hosts", [1, 2, 3])
 def test_all_features_hold_together(hosts):
     task = BatchOptions(("mixed",), seconds=2.0, hosts=hosts, features=tuple(FEATURES))

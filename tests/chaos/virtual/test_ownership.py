@@ -42,6 +42,7 @@ def updates_survive(size, replicas):
     return run_scenario(scenario()) == {101}
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize(("size", "replicas"), [(1, 3), (3, 1), (3, 2), (5, 3)])
 def test_updates_on_any_host_start_from_the_stored_value(size, replicas):
     assert updates_survive(size, replicas)
@@ -196,6 +197,7 @@ def test_injected_unpinned_state_is_lost_between_turns(monkeypatch):
     assert not agents_count_on_every_host()
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize(("size", "replicas"), [(1, 3), (3, 1), (5, 3)])
 async def test_a_cached_value_follows_its_dependency_on_every_host(size, replicas):
     async with running(size, replicas=replicas) as (cluster, stores):

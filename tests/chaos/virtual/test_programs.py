@@ -66,7 +66,7 @@ def test_the_quick_batches_cover_one_three_and_five_hosts():
         assert hosts == {1, 3, 5}
 
 
-@pytest.mark.heavy_if(lambda first: first > 20)
+@pytest.mark.heavy_if(lambda first: first > 0)
 @pytest.mark.parametrize("first", FIRST_BATCHES)
 def test_every_program_holds(first, monkeypatch):
     """Four batches are checked together, since a single small one may have no undo by chance."""

@@ -58,6 +58,7 @@ def slow_copies(monkeypatch):
     return hold
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize("size", [3, 5])
 async def test_every_level_is_right_during_a_refill_and_a_restart(size, slow_copies):
     async with filled(size) as cluster:

@@ -9,10 +9,10 @@ from tests.amounts import amount
 pytestmark = pytest.mark.slow
 
 FIRST_SEED = 100
-"""The tests of single subjects have the seeds below."""
+"""The tests of single subjects have the seeds below, and run in CI."""
 
 
-@pytest.mark.heavy_if(lambda subject, seed: seed not in (FIRST_SEED, *known_seeds(subject)))
+@pytest.mark.heavy_if(lambda subject, seed: seed not in known_seeds(subject))
 @pytest.mark.parametrize("subject", SUBJECTS)
 @pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + amount(21, soak=100)))
 def test_a_seed_holds(seed, subject):

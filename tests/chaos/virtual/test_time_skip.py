@@ -178,6 +178,7 @@ def test_a_skip_that_misses_a_deadline_is_caught(owner, name, bug, monkeypatch):
         run(alarms_fire_on_time(1, 0))
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 async def test_a_month_loses_no_lease_and_is_hardly_simulated(hosts, caplog):
     async with VirtualCluster.local(hosts) as cluster:

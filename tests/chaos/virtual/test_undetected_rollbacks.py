@@ -155,6 +155,7 @@ def sizes_after_restarts(hosts, groups, rounds):
     return hosts.call("a", sizes)
 
 
+@pytest.mark.heavy_if(lambda groups: groups == ["abcde"])
 @pytest.mark.parametrize("groups", [["a"], ["a", "b", "c"], ["abc"], ["abcde"]], ids="-".join)
 def test_restarts_add_no_actors(groups):
     count = len("".join(groups))
@@ -210,6 +211,7 @@ def test_an_update_with_a_short_timeout_succeeds_on_a_host_that_starts_alone():
         assert after.version.actor != before.version.actor
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize(("count", "replicas"), [(3, 3), (3, 2), (5, 3)])
 def test_every_host_catches_up_with_updates_that_their_maker_lost(count, replicas):
     """Otherwise sessions that saw them would wait, and their tombstones would stay, for ever."""
