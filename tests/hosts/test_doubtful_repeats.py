@@ -106,6 +106,7 @@ async def started(count=1):
                 await work.stop()
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("delivery", CHOICES)
 @pytest.mark.parametrize(("kind", "hosts"), list(zip(KINDS, (3, 5, 1), strict=True)))
 async def test_a_call_that_was_taken_back_stops_the_retry_until_an_operator_chooses(

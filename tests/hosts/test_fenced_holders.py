@@ -104,6 +104,7 @@ async def test_before_the_switch(scenario):
     await test_on_hosts(scenario, 3, command_version_max=COMMAND_VERSION_MIN)
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [3, 5])
 @pytest.mark.parametrize("name", ["account", "eventual"])
 async def test_a_paused_holder_does_not_follow_its_successor(count, name):

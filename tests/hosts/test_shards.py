@@ -52,6 +52,7 @@ class Fleet:
         assert max(loads) - min(loads) <= 1
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize(("hosts", "count"), [(1, 1), (1, 5), (3, 12), (5, 37)])
 def test_joins_and_leaves_move_only_the_shards_that_must_move(hosts, count):
     async def scenario():
@@ -285,6 +286,7 @@ def test_a_refused_count_is_logged_because_nobody_may_await_the_call(caplog):
     assert "shards 'fleet' has ended here" in caplog.text
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 def test_the_count_changes_after_a_restart_that_has_left_leases_behind(hosts):
     async def scenario():

@@ -149,7 +149,7 @@ async def compare(host, seed, turns=14):
     await check_no_chunk_is_lost_or_leaked(host)
 
 
-@pytest.mark.heavy_if(lambda seed: seed > 1)
+@pytest.mark.heavy_if(lambda seed: seed > 0)
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_a_random_history_agrees_with_the_in_memory_saver(host, seed):
     await compare(host, seed)

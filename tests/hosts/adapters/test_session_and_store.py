@@ -39,6 +39,7 @@ async def stored(host: quorate.Host, namespace: str = "openai_agents") -> list[s
     return [row.key async for row in host.kv.namespace(namespace).range()]
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize(("count", "ttl"), [(1, None), (3, 3600), (5, None)])
 def test_a_session_agrees_with_a_list(monkeypatch, count: int, ttl: float | None) -> None:
     monkeypatch.setattr(openai_agents, "PAGE_BATCHES", 3)
@@ -154,6 +155,7 @@ async def test_clearing_removes_what_an_interrupted_call_left_and_spares_new_ite
     assert await session.get_items() == said("new") and len(await stored(host)) == 2
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [1, 3, 5])
 def test_a_store_agrees_with_a_dict(count: int) -> None:
     on_hosts(lambda *h: contracts.store_agrees_with_a_dict(QuorateStore(h[-1]), count, 40), count)

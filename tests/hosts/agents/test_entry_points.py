@@ -20,6 +20,7 @@ pytestmark = pytest.mark.slow
 EXAMPLES = 300 if os.environ.get("QUORATE_SOAK") else 20
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("at", ["a", "b"])
 @pytest.mark.parametrize("level", ["strong", "eventual"])
 def test_a_value_arrives_unchanged_or_is_refused(

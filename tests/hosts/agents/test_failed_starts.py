@@ -189,6 +189,7 @@ async def interrupted(size, how, times, plan):
         ) is not None
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize("size", [1, 3, 5])
 def test_a_start_that_kills_its_host_counts(size):
     assert run_scenario(interrupted(size, "kill", 5, Supervisor({"db": Db}, restarts_max=3))) == (

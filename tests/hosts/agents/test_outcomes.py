@@ -143,6 +143,7 @@ async def test_a_start_that_times_out_may_still_succeed(harness: AgentCluster) -
     assert raised.value.outcome == "not_applied", "the message was never sent"
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("expected", [quorate.Stopped, quorate.NotFound])
 @pytest.mark.parametrize("streams", [False, True])
 def test_a_call_whose_run_has_started_may_be_applied(expected: type, streams: bool) -> None:

@@ -455,6 +455,7 @@ class Bounded(Receiver):
     mailbox_messages_max = 10
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("home", ["a", "b"])
 @pytest.mark.parametrize(("turns", "tells", "pause_s"), [(50, 3, 0), (1, 30, 0.005)])
 async def test_held_tells_reach_a_bounded_mailbox(monkeypatch, home, turns, tells, pause_s):

@@ -110,6 +110,7 @@ async def late_confirmations(delay_s, *, is_local=False, **settings):
         yield cluster, host, sender.options(timeout=30), receiver.numbers
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("is_local", [False, True])
 @pytest.mark.parametrize("how", ["tell", "ask", "stream"])
 async def test_messages_wait_for_the_confirmation_and_keep_their_order(how, is_local):
@@ -127,6 +128,7 @@ async def test_messages_wait_for_the_confirmation_and_keep_their_order(how, is_l
         assert received == numbers
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("ending", ["lost", "cut off", "stopped"])
 @pytest.mark.parametrize("how", ["tell", "ask"])
 async def test_waiting_messages_are_not_sent_if_no_confirmation_comes(how, ending):

@@ -41,6 +41,7 @@ async def test_questions_are_answered_in_their_order_each_with_all_before_it():
         assert (await other.options(request_id="1").say("x")).output == "re x"
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("how", ["kill", "move"])
 @pytest.mark.parametrize("at_s", [0.5, 1.19], ids=["in-tool", "in-text"])
 async def test_finished_requests_and_tools_are_not_repeated(how, at_s):

@@ -54,6 +54,7 @@ def streamed_message(frames):
     return VercelProtocol.messages(events)[0]
 
 
+@pytest.mark.heavy_if(lambda counts: len(counts) > 5)
 @pytest.mark.parametrize(
     ("counts", "whole"),
     [([600], 1), ([7000], 1), ([30_000], 0), ([3000] * 5, 2), ([600] * 25, 13)],

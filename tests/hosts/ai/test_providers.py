@@ -163,6 +163,7 @@ async def test_a_replay_counts_no_tokens():
         assert counts[0] == counts[1] != {}
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("kind", [Vercel, AgUi])
 @pytest.mark.parametrize(
     ("cls", "question", "ending"),

@@ -274,6 +274,7 @@ async def test_a_chat_that_its_page_owns_keeps_its_conversation():
             assert not await host.agents.list("ann*")
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("is_nested", [False, True])
 @pytest.mark.parametrize(("call", "note"), [(PAY, NOT_RUN), ("call slow {}", UNKNOWN)])
 async def test_a_stop_says_whether_the_specialist_had_started_a_tool(is_nested, call, note):

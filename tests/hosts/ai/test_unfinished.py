@@ -117,6 +117,7 @@ async def interrupted(hosts):
         assert (await results(chat), PAID) == (["receipt-5"], [5]), "the payment is forgotten"
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 def test_an_interrupted_answer_keeps_its_payment(hosts):
     run_scenario(interrupted(hosts))

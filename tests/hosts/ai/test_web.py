@@ -341,6 +341,7 @@ async def test_a_request_is_admitted_before_it_is_validated_and_its_work_is_boun
                 tracemalloc.stop()
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 async def test_only_values_outside_strings_count_against_the_limit(kind, encoding, monkeypatch):
     monkeypatch.setattr(app, "BODY_VALUES_MAX", 100)
@@ -355,6 +356,7 @@ async def test_only_values_outside_strings_count_against_the_limit(kind, encodin
                 assert response.status_code == status
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "latin-1"])
 async def test_a_body_that_is_not_utf_8_is_refused(kind, encoding):
     async with served(kind) as (_, _, browser):

@@ -40,6 +40,7 @@ async def work(value: int) -> int:
     return value
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("sync", [False, True])
 @pytest.mark.parametrize(("what", "remedy"), [("token", "token="), ("certificate", "ca=")])
 @scenario

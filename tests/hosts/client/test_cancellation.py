@@ -35,6 +35,7 @@ async def cancel_the_wait(pending):
             await pending
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("cancel", [cancel_the_call, cancel_the_wait])
 @pytest.mark.parametrize("caller", ["a", "b", "client"])
 @scenario

@@ -54,6 +54,7 @@ async def compare_with_a_dict(kv: quorate.KV, seed: int) -> None:
             assert list(found.items()) == list({k: model[k] for k in keys if k in model}.items())
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [1, 3, 5])
 async def test_hosts_agree_with_a_dict(count: int) -> None:
     async with VirtualCluster.local(count, **FAST) as cluster:

@@ -145,6 +145,7 @@ async def poison_among(innocents, *, hosts, tries, by_hand=False):
             await (await cluster.restart("a")).ready()
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize(
     ("innocents", "hosts", "tries", "by_hand", "poison_starts"),
     [

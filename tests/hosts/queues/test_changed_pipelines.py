@@ -131,6 +131,7 @@ async def old_worker_beside_new_ones(new_workers):
         assert ran == "abc" or (ran == "ac" and n >= 40)
 
 
+@pytest.mark.heavy_if(lambda new_workers: new_workers == 1)
 @pytest.mark.parametrize("new_workers", [1, 3])
 def test_new_workers_do_not_keep_jobs_from_an_old_worker(new_workers):
     run(old_worker_beside_new_ones(new_workers))
@@ -217,6 +218,7 @@ class Nameless:
         return await self.fn(order)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("wrap", [lambda fn: fn, partial, Nameless])
 @pytest.mark.parametrize(
     "lists",
@@ -343,7 +345,7 @@ async def generated_deploy(seed):
     assert not is_waiting or [name for name in new if name in old] != old, (old, new)
 
 
-@pytest.mark.heavy_if(lambda seed: seed >= 2)
+@pytest.mark.heavy_if(lambda seed: seed > 0)
 @pytest.mark.parametrize("seed", range(30))
 def test_a_generated_deploy_repeats_and_skips_no_stage(seed):
     run(generated_deploy(seed))

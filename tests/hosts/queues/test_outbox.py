@@ -66,6 +66,7 @@ async def listed(host):
     return [job.value async for job in host.queue("q").list()]
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize("size", [1, 3, 5])
 async def test_jobs_leave_in_order_and_only_with_the_commit(size):
     async with shop_on(size) as (_, host, _):
@@ -87,6 +88,7 @@ async def test_jobs_leave_in_order_and_only_with_the_commit(size):
         assert await HANDLES["jobs"][0] == "result"
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize("size", [3, 5])
 async def test_the_next_leader_enqueues_what_was_committed_and_nothing_that_was_fenced(size):
     async with shop_on(size) as (cluster, host, home):

@@ -239,6 +239,7 @@ async def test_patched_is_false_for_a_run_whose_next_step_was_under_way(
     assert [one for one in EFFECTS if one != "first"] == ["charge", "new charge"]
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("same_code", [False, True])
 @pytest.mark.parametrize("branches", [[20], [20, 1]])
 async def test_a_sleep_keeps_its_deadline_when_branches_are_removed_or_swapped(

@@ -65,12 +65,14 @@ async def failed_undo_shows(form=awaited, *, cancels=True):
         assert "undo" not in [entry["kind"] for entry in (await run.timeline())["entries"]]
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("form", [awaited, started])
 @pytest.mark.parametrize("cancels", [False, True])
 def test_the_failed_undo_of_a_child_shows_in_its_parent_until_cancel_repeats_it(form, cancels):
     run_scenario(failed_undo_shows(form, cancels=cancels))
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("form", [awaited, started])
 @pytest.mark.parametrize(("on_cancel", "status"), [("stop", "cancelled"), ("finish", "done")])
 async def test_on_cancel_says_whether_a_child_ends_with_its_parent(form, on_cancel, status):
@@ -107,6 +109,7 @@ async def error_has_unknown_outcome(how="fail", *, in_step=False):
         assert outcomes == ["unknown"] * (1 if in_step else 2)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("how", ["fail", "cancel"])
 @pytest.mark.parametrize("in_step", [False, True])
 def test_the_error_of_a_started_child_does_not_say_not_applied(how, in_step):

@@ -83,6 +83,7 @@ def hold(host, label, agent="a", **options):
     return host.runs.start(call, key="k", key_limit=1, request_id=label, **options)
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 async def test_runs_begin_in_the_order_of_their_starts_from_any_host(hosts):
     async with tenants(hosts) as cluster:

@@ -328,6 +328,7 @@ async def test_a_run_that_only_waits_for_a_child_does_not_delay_the_move():
         assert now() - began < 1
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("hosts", [1, 3])
 @pytest.mark.parametrize("other", ["shop", "other"])
 async def test_the_descendants_of_a_running_step_are_not_held_back(hosts, other, caplog):

@@ -101,6 +101,7 @@ def test_a_step_with_the_longest_name_is_named():
     run_scenario(scenario())
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("is_method", [False, True])
 @pytest.mark.parametrize("seconds", [3, 90])
 def test_a_step_that_asks_to_finish_is_undone(seconds, is_method):

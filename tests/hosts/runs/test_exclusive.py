@@ -77,6 +77,7 @@ async def direct_calls_do_not_interleave(hosts, name="ann"):
         assert await account.statement() == 0
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 def test_direct_calls_run_one_at_a_time_in_their_order(hosts):
     run_scenario(direct_calls_do_not_interleave(hosts))

@@ -90,6 +90,7 @@ async def test_an_ask_of_an_unknown_method_replays_where_it_is_known(monkeypatch
         assert len(children_of(host)) == children
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("seconds", [0, 12])
 @pytest.mark.parametrize("error", ["bug", "timeout"])
 async def test_an_error_of_the_method_ends_an_ask(error, seconds):

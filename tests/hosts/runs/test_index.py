@@ -110,6 +110,7 @@ async def change_and_compare(hosts, seed):
                 await cluster.ready()
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 def test_random_listings_agree_with_the_stored_runs(small, hosts):
     run_scenario(change_and_compare(hosts, seed=hosts))

@@ -83,6 +83,7 @@ async def test_each_child_runs_once(plans, call):
     await retry_with(plans, call)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("call", [awaited, started])
 @pytest.mark.parametrize(
     "plans",

@@ -146,6 +146,7 @@ async def test_a_deadline_that_had_passed_has_passed_in_the_replay(stage, /, hos
     assert (await stage.run, EFFECTS) == ("refund", ["refund"])
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("limit", LIMITS)
 @pytest.mark.parametrize("is_recorded", [True, False], ids=["recorded", "as faa06acc left it"])
 async def test_no_step_starts_after_its_deadline(stage, /, limit, is_recorded):
@@ -247,6 +248,7 @@ async def within_as_completed(work, seconds, as_completed=asyncio.as_completed):
         task.cancel()
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("times_s", [(5, -1), (0.9, 0), (-1, -3), (0.01, 5), (0.01, -1)])
 @pytest.mark.parametrize(
     "within", [within_wait_for, within_timeout, within_sleep, within_wait, within_as_completed]
@@ -384,6 +386,7 @@ async def test_polling_without_time_does_not_starve_a_step(stage, /):
 # --- unloading and real I/O -----------------------------------------------------------------------
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("limit", [under_timeout, asyncio.wait_for])
 @pytest.mark.parametrize("kind", ["semaphore", "event", "queue", "shield"])
 @pytest.mark.runner(1, run=play)
@@ -409,6 +412,7 @@ async def test_a_run_that_waits_only_for_its_journal_is_unloaded(stage, /, limit
     assert (stage.run.status, stage.in_memory()) == ("waiting", 0)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("turns", range(5))
 @pytest.mark.parametrize("wrap", [lambda future: future, asyncio.gather, asyncio.shield])
 @pytest.mark.runner(1, run=play)
@@ -469,6 +473,7 @@ class Order:
     id: object
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize(
     "wrap",
     [str, Order, lambda id_: id_, lambda id_: {"lines": [{"id": id_.int}]}],

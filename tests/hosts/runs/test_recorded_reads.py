@@ -378,6 +378,7 @@ async def test_reads_leave_room_for_the_other_calls(monkeypatch):
         assert any(name.startswith("increment") for name, _ in rows)
 
 
+@pytest.mark.heavy_if(lambda seconds: seconds > 0.051)
 @pytest.mark.parametrize("seconds", [(500 + 7 * step) / 10_000 for step in range(4)])
 async def test_a_polling_loop_that_timed_out_does_so_in_each_replay(seconds):
     async def body(shop, _):

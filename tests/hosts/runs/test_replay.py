@@ -18,6 +18,7 @@ async def first_of(**racers):
     return next(name for name, task in tasks.items() if task in done)
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 @pytest.mark.parametrize("sleep", [quorate.sleep, pause])
 @pytest.mark.runner(run=play, forward=["hosts"])

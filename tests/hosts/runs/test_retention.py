@@ -64,6 +64,7 @@ async def test_a_repeated_request_does_not_undo_a_later_retention():
         assert await runs.retention() == 3600
 
 
+@pytest.mark.heavy_if(lambda steps: steps > 100)
 @pytest.mark.parametrize("steps", [0, 96, 97, 250])
 async def test_a_deleted_run_leaves_no_rows_and_its_id_starts_a_new_run(steps):
     async with running(Echo) as cluster:

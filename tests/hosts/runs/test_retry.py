@@ -229,6 +229,7 @@ async def ship_or_clean_up():
         raise
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("start", [asyncio.ensure_future, asyncio.gather, asyncio.shield])
 async def test_one_retry_repeats_a_background_task_that_failed_during_the_cleanup(start, factory):
     async def body(_):
@@ -283,6 +284,7 @@ async def test_a_receive_times_out_while_the_message_of_another_task_is_reserved
         assert await one.run == ["tea", None]
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("start", [asyncio.ensure_future, asyncio.gather])
 @pytest.mark.parametrize("fails_after_s", [0.5, 2, 4])
 async def test_a_background_failure_that_the_cleanup_caught_stays(start, fails_after_s):
@@ -300,6 +302,7 @@ async def test_a_background_failure_that_the_cleanup_caught_stays(start, fails_a
     assert await retried(body) == ["ship"]
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("collects", [False, True])
 @pytest.mark.parametrize("is_gathered", [False, True])
 async def test_a_failure_that_the_cleanup_inspected_stays(collects, is_gathered, factory):

@@ -172,6 +172,7 @@ async def poisoned(size, tries):
         assert starts["poison"] == max(tries, 2) and done == set(range(9))
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize(("size", "tries"), [(1, 3), (3, 1), (5, 2)])
 def test_only_messages_that_kill_their_host_are_dead_lettered(size, tries):
     run_scenario(poisoned(size, tries))

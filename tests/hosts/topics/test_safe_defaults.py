@@ -73,6 +73,7 @@ async def test_a_publish_is_strong_unless_it_names_a_weak_level():
             await topic.publish("n", 0)
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [1, 3, 5])
 async def test_a_full_topic_keeps_unread_messages_and_refuses_publishes(count):
     async with hosts(count) as (_, *members):

@@ -108,6 +108,7 @@ async def until(condition, seconds=60):
             await pause(0.01)
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize(("size", "on_leader"), [(3, False), (3, True), (5, False)])
 async def test_agents_with_work_and_awaited_ones_fail_over_first(size, on_leader):
     async with carts_on_one(size, on_leader=on_leader) as (cluster, victim, other):
@@ -185,6 +186,7 @@ async def test_a_stop_moves_the_agents_in_use_and_serves_the_others_until_it_end
         await asyncio.gather(working, return_exceptions=True)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("on_leader", [False, True])
 @pytest.mark.parametrize("is_killed", [False, True])
 async def test_only_a_crash_is_logged_as_a_failover(is_killed, on_leader):

@@ -108,6 +108,7 @@ async def compare_with_model(harness, seed):
         assert await values(agent.state) == committed
 
 
+@pytest.mark.heavy_if(lambda seed: seed > 0)
 @pytest.mark.parametrize("seed", range(3))
 async def test_turns_match_the_model_whether_they_commit_or_fail(harness, seed):
     await compare_with_model(harness, seed)

@@ -136,7 +136,7 @@ async def elsewhere(agent: Agent, harness: StateCluster, rng: random.Random) -> 
     return there
 
 
-@pytest.mark.heavy_if(lambda seed: seed > 1)
+@pytest.mark.heavy_if(lambda seed: seed > 0)
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.runner(fixture="harness")
 async def test_turns_at_random_are_what_a_dictionary_would_hold(

@@ -68,6 +68,7 @@ async def wallet_after_clock_was_set_back(target: str) -> AsyncIterator[Any]:
         yield host.agents.get(Wallet, "wallet")
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("target", ["plain", "strong", "counter", "sequence"])
 @pytest.mark.parametrize("path", PATHS)
 async def test_a_stamp_from_the_future_refuses_the_whole_turn(path, target):

@@ -61,6 +61,7 @@ async def groups_of_joiners(folder, names, *, snapshot=False):
         await cluster.stop()
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("snapshot", [False, True])
 @pytest.mark.parametrize("released", [False, True])
 def test_new_hosts_adopt_the_new_group(tmp_path, monkeypatch, released, snapshot):

@@ -29,6 +29,7 @@ async def reported(host):
     return [one.text for one in (await host.health()).problems if one.kind == "queue_unserved"]
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [1, 3, 5])
 def test_only_ready_jobs_without_a_worker_are_reported(count):
     check_reports(count)

@@ -204,6 +204,7 @@ async def time_hopeless_stop(size, stop, others_hang=False):
         return took_s
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.heavy_combinations
 @pytest.mark.parametrize("under_run", [False, True])
 @pytest.mark.parametrize(("size", "others_hang"), [(1, False), (3, False), (3, True), (5, False)])

@@ -54,6 +54,7 @@ async def test_a_majority_must_remain(cluster, /, count, spare):
         await host.ok_to_stop("nobody")
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [3, 5])
 @pytest.mark.runner(run=on_cluster, forward=["count"])
 async def test_a_rolling_restart_under_load_ignores_other_warnings(cluster, /, count):

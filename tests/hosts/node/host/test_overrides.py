@@ -15,6 +15,7 @@ def row_of(host, host_id):
     return next(row for row in host.agents.hosts() if row["id"] == host_id)
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("end", ["kill", "stop_host"])
 @pytest.mark.parametrize("count", [1, 3, 5])
 @pytest.mark.runner(run=on_cluster, forward=["count"])

@@ -50,6 +50,7 @@ def test_injected_bug_a_host_that_only_knows_a_leader_is_ready_too_soon(monkeypa
     assert (True, False) in run(watch_return(3))
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize("size", [1, 3, 5])
 @pytest.mark.runner(run=run)
 async def test_hosts_stay_ready_under_load(size):

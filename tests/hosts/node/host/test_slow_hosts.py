@@ -49,6 +49,7 @@ async def hang_leader(size):
         return replaced, kept and await counter.add() == epoch
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize("size", [3, 5])
 def test_a_leader_whose_disk_hangs_is_replaced_and_costs_no_lease(size):
     assert run(hang_leader(size)) == (True, True)
@@ -98,6 +99,7 @@ async def test_equally_slow_disks_move_nothing_and_are_reported(size):
         assert slow == sorted(cluster.hosts)
 
 
+@pytest.mark.heavy_if(lambda sync_s: sync_s < 30)
 @pytest.mark.parametrize("sync_s", [12.0, 30.0])
 @pytest.mark.runner(run=run)
 async def test_disks_that_all_hang_cost_no_leader_or_lock_and_are_not_called_full(sync_s, caplog):

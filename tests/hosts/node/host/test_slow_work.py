@@ -98,6 +98,7 @@ async def test_equally_slow_disks_interrupt_no_job_and_no_message(changes_leader
         await cancel(tasks)
 
 
+@pytest.mark.heavy_if(lambda sync_s: sync_s < 3)
 @pytest.mark.parametrize("sync_s", [1.5, 3.0])
 async def test_a_job_whose_ttl_is_shorter_than_a_sync_keeps_its_worker(sync_s):
     async with busy_cluster() as (cluster, leader, follower):

@@ -42,6 +42,7 @@ async def test_the_switch_is_automatic_by_default(cluster, /, count):
     assert await cluster.hosts["a"].finalize_upgrade() == COMMAND_VERSION
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.heavy_combinations
 @pytest.mark.parametrize("limit", [4, FORMER])
 @pytest.mark.parametrize("count", [1, 3, 5])

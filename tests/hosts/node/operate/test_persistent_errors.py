@@ -90,6 +90,7 @@ async def refuse(*_, **__):
     raise FULL
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [1, 3, 5])
 async def test_every_host_shows_the_leaders_lasting_errors_until_they_end(monkeypatch, count):
     async with VirtualCluster.local(count) as cluster:

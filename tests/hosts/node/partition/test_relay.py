@@ -60,6 +60,7 @@ async def followers():
         yield cluster.world.network, caller, owner, recorder
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("notice_s", [0.0, SILENT_S])
 @pytest.mark.parametrize("broken", ["calls", "replies", "both"])
 async def test_calls_succeed_within_three_seconds_of_the_cut(broken: str, notice_s: float) -> None:
