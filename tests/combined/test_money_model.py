@@ -249,6 +249,7 @@ def small_topics(monkeypatch):
     monkeypatch.setitem(rows.KEPT, "messages_max", 15)
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize("seed", SEEDS[: max(1, len(SEEDS) - 2)])
 @pytest.mark.parametrize("size", [1, 3, 5])
 def test_the_total_never_changes(size, seed):

@@ -65,6 +65,7 @@ def test_an_upgrade_from_the_previous_release_can_be_rolled_back(tmp_path):
     assert is_refused(old, folder)
 
 
+@pytest.mark.heavy_if(lambda commit: commit != "16949e80")
 @pytest.mark.parametrize("commit", [*RELEASES, "f6475690", "650d17a1", "16949e80"])
 def test_an_older_folder_or_backup_is_raised_despite_a_limit(tmp_path, commit):
     old, folder, backup = source_tree(commit), tmp_path / "a", str(tmp_path / "old.backup")

@@ -90,6 +90,7 @@ def instrument(loop, how, calls):
         loop.set_task_factory(wrapping_factory)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("how", ["plain", "eager", "wrapping"])
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
 def test_a_replay_decides_the_same_and_leaves_the_loop_as_it_was(run, how, tmp_path):

@@ -353,6 +353,7 @@ async def test_the_sequence_number_of_a_weak_write_is_no_version_for_cas():
         assert await store.get("tea") == 200
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("call", ["update", "claim", "get"])
 @pytest.mark.parametrize("size", [3, 5])
 async def test_a_strong_call_in_a_session_sees_the_write_from_another_host(size, call):

@@ -47,6 +47,7 @@ def sustained(factor, turn_s=0.05, seconds=10):
     return scenario
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.heavy_combinations
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 @pytest.mark.parametrize("factor", [2, 10])

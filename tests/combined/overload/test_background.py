@@ -202,6 +202,7 @@ def test_a_burst_of_writes_over_a_narrow_link_finishes():
     assert on_follower(scenario) == {"ok": 300}
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("hosts", [1, 2])
 @pytest.mark.parametrize("turn_s", [0.3, 3, 4.5])
 async def test_a_fan_out_finishes_although_calls_start_near_their_deadline(hosts, turn_s):

@@ -155,6 +155,7 @@ def test_injected_bug_a_full_link_refuses_asks(monkeypatch):
         run(test_asks_and_a_tell_keep_their_order_on_a_full_link())
 
 
+@pytest.mark.heavy_combinations
 @ON_HOSTS
 @pytest.mark.parametrize(
     ("limit", "gap_s"), [("timeout", 0), ("timeout and retry", 0.05), ("work", 0.05)]

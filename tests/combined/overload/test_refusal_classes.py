@@ -61,6 +61,7 @@ def test_http_knows_the_name_of_a_mailboxs_refusal():
     assert parts == error_parts(plain) and problem(error) == problem(plain)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.runner(run=run)
 @pytest.mark.parametrize("home", ["a", "b"])
 @pytest.mark.parametrize(("turn_s", "unrefused"), [(0.1, 11), (20, 1025)])
@@ -74,6 +75,7 @@ async def test_a_flooded_mailbox_raises_mailbox_full(home, turn_s, unrefused):
         assert turn_s < 1 or not any(map(is_mailbox_timeout, errors[: unrefused - 1]))
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.runner(run=run)
 @pytest.mark.parametrize("home", ["a", "b"])
 @pytest.mark.parametrize("earlier_calls", [0, 1100])

@@ -74,6 +74,7 @@ def test_injected_bug_one_line_for_all_delays_other_namespaces(monkeypatch):
     assert counted(light).keys() != {"ok"}
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize(
     ("hosts", "conditions", "calls"),
     [
@@ -260,6 +261,7 @@ LAST_WRITES = {
 }
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("request_id", [None, "once"])
 @pytest.mark.parametrize("kind", LAST_WRITES)
 @pytest.mark.parametrize("hosts", [1, 3, 5])

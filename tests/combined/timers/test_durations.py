@@ -217,6 +217,7 @@ async def plan_right_after_a_restart(hosts):
         assert set(ENDED) == {"delay", "schedule"}
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [3, 5])
 def test_a_duration_that_begins_before_the_host_knows_the_time_is_not_short(hosts):
     run_scenario(plan_right_after_a_restart(hosts))

@@ -84,6 +84,7 @@ def over_the_limit(most):
     return {name for name, limit in TURN_MAX.items() if most[name] > limit}
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize(
     ("shape", "writers"),
     [*product(SHAPES, "ab"), ("few keys", "ab"), ("large values", "ab")],

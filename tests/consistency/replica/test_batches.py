@@ -56,6 +56,7 @@ def general_history(seed: int) -> list[object]:
         return history(seed)
 
 
+@pytest.mark.heavy_if(lambda seed: seed > 0)
 @pytest.mark.parametrize("seed", range(4))
 def test_random_histories_come_to_the_same(seed: int) -> None:
     assert history(seed) == general_history(seed)

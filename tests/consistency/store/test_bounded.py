@@ -10,6 +10,7 @@ from tests.scenarios import run_scenario
 BOUNDS = (bounded(ms=1), bounded(versions=0))
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("size", [3, 5])
 @pytest.mark.parametrize("leader_dies", [True, False])
 async def test_reads_answer_from_the_moment_a_host_dies(size, leader_dies):

@@ -219,6 +219,7 @@ def test_a_follower_converts_values_and_reloads_after_compaction(monkeypatch):
     check()
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [1, 3, 5])
 def test_every_view_lists_the_running_processes(count):
     async def scenario():

@@ -284,6 +284,7 @@ async def program(host, rng, tasks, depth=0):
             await pause(rng.random() * 0.01)
 
 
+@pytest.mark.heavy_if(lambda seed: seed > 0)
 @pytest.mark.parametrize("seed", range(200 if SOAK else 2))
 async def test_a_program_on_a_healthy_cluster_never_loses_a_lock(seed):
     async with hosts(3) as cluster:

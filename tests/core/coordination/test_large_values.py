@@ -50,6 +50,7 @@ async def nothing_is_left(cluster):
         assert not uploads(host) and not host.runtime.group.machine._store.scan(LARGE)
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 @pytest.mark.runner(run=on_hosts, forward=["hosts"])
 async def test_every_call_takes_large_values(cluster, host, /, small, hosts):
@@ -141,6 +142,7 @@ def interrupted_upload(fault, hosts):
     on_hosts(story, hosts)
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize(("fault", "hosts"), [("leader", 3), ("writer", 3), ("leader", 5)])
 def test_a_kill_during_an_upload_leaves_a_whole_value_and_no_orphans(small, fault, hosts):
     interrupted_upload(fault, hosts)

@@ -122,6 +122,7 @@ async def test_a_failed_unregister_takes_effect_later(cluster, a, b, c):
     assert [await value(a), await value(a, "other")] == [None, 1]
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [1, 3, 5])
 async def test_the_registry_behaves_as_a_dict_of_owners(count):
     rng, owners = Random(count), {}

@@ -96,6 +96,7 @@ def compete(cluster, updates, function_of, timeout_of=lambda _: None):
     )
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 @pytest.mark.parametrize(
     "function_of", [append, append_long, lambda _: count_to_three], ids=["new", "long", "repeated"]

@@ -97,6 +97,7 @@ BUGS = {
 }
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("count", [3, 5])
 @pytest.mark.parametrize("violation", BUGS)
 def test_a_deposed_leader_achieves_nothing(violation, count):

@@ -127,6 +127,7 @@ def power_losses(seed, tmp_path):
     return images
 
 
+@pytest.mark.heavy_if(lambda seed: seed > 0)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_the_power_goes_at_every_write(seed, tmp_path):
     assert power_losses(seed, tmp_path) > 60

@@ -110,7 +110,7 @@ class Tale:
             )
 
 
-@pytest.mark.heavy_if(lambda seed: seed > 2)
+@pytest.mark.heavy_if(lambda seed: seed > 1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_nothing_acknowledged_is_missing_after_any_crash(seed: int) -> None:
     tale = Tale(seed)
