@@ -220,8 +220,13 @@ class Put:
 
     def to_command(self, ns: str) -> Command:
         lease = (self.ttl_ms, 0) if self.ttl_ms else self.lease
-        data = with_unread(self.encoded, self.value, unread_in_turn(ns, self.key))
-        return commands.put(self.key, data, lease, ns)
+        unread = unread_in_turn(ns, self.key)
+        if unread and codec.encode_value(self.value, marks_enums=True) != self.encoded:
+            raise UsageError(
+                f"the value of put({self.key!r:.60}) has changed since that call, so the stored "
+                "fields that its type lacks cannot be kept: call put() after the last change"
+            )
+        return commands.put(self.key, with_unread(self.encoded, self.value, unread), lease, ns)
 
 
 @dataclass(frozen=True, slots=True)

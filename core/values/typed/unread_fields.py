@@ -159,6 +159,7 @@ class UnreadFields:
         Raises:
             UsageError: It is unknown to which items of a list the fields belong.
         """
+        self._reused.clear()  # a turn may write the key several times
         self._find_reused(value, plain)
         self._restore(value, plain, self.root)
         return plain

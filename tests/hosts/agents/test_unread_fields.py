@@ -43,9 +43,16 @@ class Shop(quorate.Agent):
             cart = replace(cart, items=2)
         elif how == "delete":
             await space.delete("cart")
+        elif how == "twice":
+            await space.put("cart", cart)
+            cart = replace(cart, items=2)
         elif how == "unclear":
             cart.lines = [Line("milk"), Line("rice")]
-        if how == "txn":
+        if how == "changed after put()":
+            operation = quorate.put("cart", cart)
+            cart.lines.insert(0, Line("milk"))
+            await space.txn(quorate.Then(operation))
+        elif how == "txn":
             cart.items += 1
             await space.txn(quorate.Then(quorate.put("cart", cart)))
         elif how == "update":
@@ -63,6 +70,7 @@ async def test_a_put_keeps_the_fields_that_the_turn_has_not_read(where):
         for how in (
             "in place",
             "copy",
+            "twice",
             "delete",
             *{"kv": ["txn"], "state": ["update"]}.get(where, ()),
         ):
@@ -73,6 +81,9 @@ async def test_a_put_keeps_the_fields_that_the_turn_has_not_read(where):
         await shop.put(where, STORED)
         with pytest.raises(quorate.QuorateError, match="unclear which new item"):
             await shop.change(where, "unclear")
+        if where == "kv":
+            with pytest.raises(quorate.QuorateError, match="has changed since that call"):
+                await shop.change(where, "changed after put()")
         assert await shop.get(where) == STORED
 
         await shop.change(where, "read")
