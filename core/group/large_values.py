@@ -80,11 +80,17 @@ def is_large(encoded: object) -> bool:
     return isinstance(encoded, bytes) and len(encoded) > INLINE_BYTES_MAX
 
 
+def _stored_bytes(value: bytes) -> int:
+    """Like `size_of`, but with the marks, which the size in a reference omits."""
+    full_chunks = len(chunk_keys(value)) - 1 if is_reference(value) else 0
+    return max(size_of(value), full_chunks * CHUNK_BYTES)
+
+
 def fitting(rows: Sequence[KvRecord]) -> Sequence[KvRecord]:
     """Return the first rows whose values fit in a page, and at least one."""
     size_bytes = 0
     for at, row in enumerate(rows):
-        size_bytes += size_of(row.value)
+        size_bytes += _stored_bytes(row.value)
         if at and size_bytes > READ_BYTES_MAX:
             return rows[:at]
     return rows

@@ -93,6 +93,9 @@ def test_reads_are_limited_by_the_real_size(small, monkeypatch):
         assert [row.value async for row in host.kv.range()] == [*map(big, "abcde")]
         with pytest.raises(quorate.LimitExceeded, match="fewer keys"):
             await host.kv.get_many([*"abc"])
+        for key in "xyz":  # 300 bytes each, and 2,700 with the marks of the tuples
+            await host.kv.put(key, [()] * 300)
+        assert len(await host.kv.range(after="e", limit=9)) == 1
 
     on_hosts(story, 1)
 
