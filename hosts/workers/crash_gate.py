@@ -101,19 +101,23 @@ class CrashGate:
     def start(self, ticket: GateTicket, alone_s: float) -> None:
         """Start the work's time limit. Call it after all waits, so that they do not use it up."""
         ticket.until = _now() + alone_s
-        self._notify(ticket)
+        if ticket.crashes or self._isolated:
+            self._notify(ticket)
 
     def leave(self, ticket: GateTicket) -> None:
         """Remove work, whether or not it has entered."""
-        self._apart.pop(ticket, None)
-        self._asked.pop(ticket, None)
+        if self._apart:
+            self._apart.pop(ticket, None)
+            self._asked.pop(ticket, None)
         self._withdraw(ticket)
 
     def _withdraw(self, ticket: GateTicket) -> None:
-        self._notify(ticket)
-        self._isolated.pop(ticket, None)
-        self._entered[ticket.kind].pop(ticket, None)
-        if not self._entered[ticket.kind]:
+        if ticket.crashes or self._isolated:  # spares ordinary work the call
+            self._notify(ticket)
+            self._isolated.pop(ticket, None)
+        entered = self._entered[ticket.kind]
+        entered.pop(ticket, None)
+        if not entered:
             del self._entered[ticket.kind]
 
     def try_keep_apart(self, ticket: GateTicket) -> bool:

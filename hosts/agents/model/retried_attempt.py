@@ -6,7 +6,7 @@ therefore records the signs of both, and the next one raises instead of using a 
 """
 
 import sys
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from functools import partial
 from itertools import count
@@ -32,6 +32,7 @@ _CHOICES: Final = (
     "again. Name it on the calls in your code, or in the retry of this work"
 )
 _MAY_UNDO: Final = ", which may have taken the call back"
+_NO_DOUBTS: Final = Doubts("")
 
 
 class DoubtfulRepeat(UsageError):
@@ -79,12 +80,12 @@ class RetriedAttempt(IdempotentAttempt):
         super().__init__(work.owner, work.part)
         self._work_id = work
         self._transport = transport
-        self._earlier = Doubts.decode(doubts) if doubts else Doubts(work.owner)
+        self._earlier = Doubts.decode(doubts) if doubts else _NO_DOUBTS
         self._doubts = Doubts.decode(doubts) if doubts else Doubts(work.owner)
         """Also has what this attempt has added, which concerns only later attempts."""
         self._sent: dict[str, _Sent] = defaultdict(_Sent)
         self._numbers = count()
-        self._effects = Counter[str]()
+        self._effects: dict[str, int] = defaultdict(int)
         self._repeats: dict[str, str] = {}
         """By stem, the calls that have got stored results."""
         self._outer_error = sys.exception()
@@ -225,7 +226,8 @@ class RetriedAttempt(IdempotentAttempt):
 
     async def finish(self) -> None:
         """Call this when the user's code has returned. Raises what keeps the work unfinished."""
-        await self.wait_stored()
+        if self.storing:
+            await self.wait_stored()
         if self._stop is not None:  # the code has caught it
             raise self._stop
 
