@@ -97,13 +97,10 @@ def make_options(given: dict[str, Any]) -> CacheOptions:
 
 def check_name(name: str) -> str:
     """Return `name`, or raise `UsageError` if it is not a valid cache name."""
-    if (
-        not check_text(name, "a cache's name")
-        or not name.isprintable()
-        or len(name.encode()) > CACHE_NAME_BYTES_MAX
-    ):
+    name = check_text(name, "a cache's name")
+    if not name or not name.isprintable() or len(name.encode()) > CACHE_NAME_BYTES_MAX:
         raise UsageError(f"a cache's name is 1 to {CACHE_NAME_BYTES_MAX} printable bytes: {name!r}")
-    return str.__str__(name)
+    return name
 
 
 def check_key(key: object) -> str:

@@ -216,9 +216,10 @@ def check_log_name(name: object) -> str:
     """Validate a log name. Raises `UsageError` or `LimitExceeded`."""
     if not isinstance(name, str) or not name or "\0" in name:
         raise UsageError(f"a log's name must be a non-empty string without NUL, not {name!r:.80}")
-    if len(value_checks.check_text(name, "a log's name").encode()) > NAME_BYTES_MAX:
+    name = value_checks.check_text(name, "a log's name")
+    if len(name.encode()) > NAME_BYTES_MAX:
         raise LimitExceeded(f"a log's name has at most {NAME_BYTES_MAX} bytes")
-    return str.__str__(name)
+    return name
 
 
 def check_text(name: str, value: object) -> str | None:

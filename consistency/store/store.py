@@ -63,8 +63,7 @@ from quorate.core.group.namespaces import named_resource
 from quorate.core.structures.type_guards import is_int
 from quorate.core.system.fence import fenced_by, write_in_flight
 from quorate.core.values import codec, typed
-from quorate.core.values.marks import has_enum
-from quorate.core.values.stored_values import encode_for_key, forget_unread, read_as, read_key
+from quorate.core.values.stored_values import decode_as, encode_for_key, forget_unread, read_key
 from quorate.core.values.value_checks import check_text
 
 log = logging.getLogger("quorate.stores")
@@ -727,10 +726,9 @@ class Store[V = Any](PublicApi, TypedKeys):
         """Decode the result of a read whose `kind` is None or `UNCONVERTED`."""
         if value is None:
             return default
-        if kind is None and not has_enum(value):
-            return codec.read_value(value, self._what, key)
-        stored = codec.read_value(value, self._what, key, keeps_bytes=True)
-        return read_as(stored, kind, self._describe(key)) if kind is None else stored
+        if kind is None:
+            return decode_as(value, None, self._describe(key))
+        return codec.read_value(value, self._what, key, keeps_bytes=True)
 
     def _entry_value(self, key: str, value: bytes) -> Any:
         return codec.show_value(value, self._what, key, keeps_bytes=self._kind is not None)

@@ -56,10 +56,8 @@ from quorate.core.machine.records import KvRecord
 from quorate.core.structures.tuples import maker
 from quorate.core.system.clock import countdown
 from quorate.core.system.fence import write_in_flight
-from quorate.core.telemetry.usage_warnings import check_untyped_read
-from quorate.core.values import codec, typed
-from quorate.core.values.marks import has_enum
-from quorate.core.values.stored_values import encode_for_key, forget_unread, read_key
+from quorate.core.values import typed
+from quorate.core.values.stored_values import decode_as, encode_for_key, forget_unread
 from quorate.core.values.typed import UNTYPED
 from quorate.core.values.typed.defaults import own_copy
 from quorate.core.values.value_checks import check_text
@@ -646,13 +644,7 @@ class KV:
         row = await self._row(check_text(key), level, timeout)
         if row is None:
             return own_copy(default)
-        if type is not None or has_enum(row.value):
-            stored = codec.read_value(row.value, "key", key, keeps_bytes=True)
-            return read_key(stored, type, f"key {key!r}", self._ns, key)
-        value = codec.read_value(row.value, "key", key)
-        if default is not None:
-            check_untyped_read(value, default, f"key {key!r}")
-        return value
+        return decode_as(row.value, type, f"key {key!r}", (self._ns, key), default)
 
     async def get_record(
         self, key: str, *, level: Level = "linearizable", timeout: float | None = None
@@ -744,14 +736,9 @@ class KV:
             return list(rows)
 
         rows = await read_listing(self, sorted(args[0]), fetch)
-        if type is UNTYPED and not any(has_enum(row.value) for row in rows):
-            return {row.key: codec.read_value(row.value, "key", row.key) for row in rows}
-        values = {
-            row.key: codec.read_value(row.value, "key", row.key, keeps_bytes=True) for row in rows
-        }
         return {
-            key: read_key(value, type, f"key {key!r}", self._ns, key)
-            for key, value in values.items()
+            row.key: decode_as(row.value, type, f"key {row.key!r}", (self._ns, row.key))
+            for row in rows
         }
 
     def range(

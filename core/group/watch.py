@@ -18,8 +18,7 @@ from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.watches import Space
 from quorate.core.values import codec, typed
-from quorate.core.values.marks import has_enum
-from quorate.core.values.stored_values import read_as
+from quorate.core.values.stored_values import decode_as
 from quorate.core.values.value_checks import check_text
 
 KeyEventKind = Literal["put", "delete"]
@@ -92,14 +91,12 @@ def first_revision(after: int | None, from_revision: int | None) -> int | None:
 
 def as_type(data: bytes, kind: Any, what: str, key: str) -> Any:
     """Decode a watched value. Raises `WrongType`, and `Unreadable` if the watch names a type."""
-    if kind is object or (kind is None and not has_enum(data)):
-        return codec.show_value(data, what, key)
-    value = codec.show_value(data, what, key, keeps_bytes=True)
-    if not isinstance(value, Unreadable):
-        return read_as(value, kind, f"the value of {key!r}")
-    if kind is None:
-        return value
-    raise value
+    try:
+        return decode_as(data, kind, f"{what} {key!r}")
+    except Unreadable as error:
+        if kind is None or kind is object:
+            return error
+        raise
 
 
 def set_value_type[V = Any](watch: Watch, kind: TypeForm[V]) -> Watch[V]:

@@ -197,7 +197,7 @@ def encode_value(
         if fits(value, depth_max, converted=kinds):
             if not kinds:
                 return _cbor_dumps(value)
-            data = marks.without_tuple_pairs(_cbor_dumps(marks.with_tuple_pairs(value)))
+            data = _with_tuple_marks(_cbor_dumps, value)
         elif isinstance(value, EncodedValue):
             return value.data
         else:

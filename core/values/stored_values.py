@@ -4,11 +4,13 @@ A read without a type refuses a value whose enum members it would return in thei
 turn, a write of a key keeps the fields that a typed read of that key has omitted.
 """
 
+from collections import Counter
 from contextvars import ContextVar
+from enum import Enum
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, cast
 
-from quorate.core.errors import WrongType
+from quorate.core.errors import UsageError, WrongType
 from quorate.core.values import codec, typed
 from quorate.core.values.marks import has_enum
 from quorate.core.values.typed.details import DecodedValue, plain_value
@@ -62,6 +64,25 @@ def forget_unread(space: object, key: str, *, is_prefix: bool = False) -> None:
                 del unread[place]
 
 
+def decode_as(
+    data: bytes, kind: Any, what: str, key: tuple[object, str] | None = None, default: object = None
+) -> Any:
+    """Decode a stored value as `read_as` reads it, or as `read_key` does for a (space, key).
+
+    Raises:
+        Unreadable: This process cannot decode the value.
+        WrongType: The value does not fit, or needs a type.
+        UsageError: The `default` of a read without a type shows that the program needs one.
+    """
+    if kind is object or (kind is None and not has_enum(data)):
+        plain = codec.read_value(data, what)
+        if default is not None and kind is None:
+            check_untyped_read(plain, default, what)
+        return plain
+    value = codec.read_value(data, what, keeps_bytes=True)
+    return read_as(value, kind, what) if key is None else read_key(value, kind, what, *key)
+
+
 def read_key(value: object, kind: Any, what: str, space: object, key: str) -> Any:
     """Like `read_as`, for a key that the current turn may write afterwards."""
     turn = turn_variable.get()
@@ -104,3 +125,30 @@ def check_enums(value: object, kind: Any, what: str) -> None:
             "not equal it: name the enum, as in type=Status or type=dict[str, Status], or pass "
             "type=object for the plain form"
         )
+
+
+def check_untyped_read(value: object, default: object, what: str) -> None:
+    """Raise `UsageError` if `value` is the plain form of the type of `default`.
+
+    The caller would get one type for a missing key and another for a stored one. An enum with one
+    member is a sentinel, and the members of a `StrEnum` or an `IntEnum` equal their values.
+    """
+    kind = type(default)
+    if issubclass(kind, Counter):
+        is_plain_form = isinstance(value, dict)
+    else:
+        is_enum = issubclass(kind, Enum) and not issubclass(kind, str | int) and len(kind) > 1
+        is_plain_form = is_enum and _is_member_value(kind, value)
+    if is_plain_form:
+        raise UsageError(
+            f"{what} would be read as the plain value {value!r:.60}, although its default is a "
+            f"{kind.__name__}: pass a plain default, and convert the result with {kind.__name__}()"
+        )
+
+
+def _is_member_value(enum: Any, value: Any) -> bool:
+    try:
+        enum(tuple(cast("list[object]", value)) if isinstance(value, list) else value)
+    except ValueError, TypeError:
+        return False
+    return True

@@ -19,8 +19,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.write_batch import TOPICS
 from quorate.core.telemetry.tracing import Carried
 from quorate.core.values import codec, typed
-from quorate.core.values.marks import has_enum
-from quorate.core.values.stored_values import read_as
+from quorate.core.values.stored_values import decode_as
 from quorate.hosts.agents.model.named_tuples import from_fields
 from quorate.hosts.agents.model.topic_messages import Message, check_word
 from quorate.hosts.workers.doubt_records import WorkId
@@ -119,10 +118,7 @@ class Row(NamedTuple):
     def message(self, kind: Any = object) -> Message[Any]:
         """Decode the row into a `Message`. Raises `Unreadable`, `WrongType`."""
         what = f"topic {self.topic!r}, message {self.subject!r}"
-        if kind is object or (kind is None and not has_enum(self.value)):
-            value = codec.read_value(self.value, what)
-        else:
-            value = read_as(codec.read_value(self.value, what, keeps_bytes=True), kind, what)
+        value = decode_as(self.value, kind, what)
         correlation_id = (self.carried or {}).get("c", "")
         about = (self.topic, self.id, self.at_ms / 1000, self.host)
         return Message(self.subject, value, correlation_id, *about, self.carried)

@@ -121,9 +121,9 @@ def plain_repr(value: Any) -> str:
 def with_lists(plain: Any) -> Any:
     """Replace the tuples of a plain value by lists, as JSON and earlier releases store them."""
     kind = class_of(plain)
-    if kind is dict:
+    if issubclass(kind, dict):
         return {key: with_lists(part) for key, part in plain.items()}
-    return list(map(with_lists, plain)) if kind is list or kind is tuple else plain
+    return list(map(with_lists, plain)) if issubclass(kind, list | tuple) else plain
 
 
 def _flatten_pydantic(value: object) -> object:

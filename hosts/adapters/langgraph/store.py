@@ -24,6 +24,7 @@ from langgraph.store.base import (
 import quorate
 import quorate.sync
 from quorate import CompareFailed, If, NotCommitted, Record, Then, UsageError, created, put
+from quorate.core.values.typed.serialize import with_lists
 from quorate.hosts.adapters.kv_helpers import check_ttl
 from quorate.hosts.adapters.langgraph.kv_port import KvPort, segment
 
@@ -132,7 +133,7 @@ class QuorateStore(BaseStore):
 
     async def _search(self, op: SearchOp) -> list[SearchItem]:
         end = op.offset + op.limit
-        conditions = _with_lists(op.filter or {})
+        conditions = with_lists(op.filter or {})
         found: list[Record] = []
 
         def newest() -> list[Record]:
@@ -140,7 +141,7 @@ class QuorateStore(BaseStore):
 
         async for record in self._keys.scan(_prefix(op.namespace_prefix)):
             fields = record.value["value"]
-            if all(_matches(_with_lists(fields.get(k)), v) for k, v in conditions.items()):
+            if all(_matches(with_lists(fields.get(k)), v) for k, v in conditions.items()):
                 found.append(record)
                 if len(found) > 2 * end:
                     found = newest()
@@ -208,13 +209,6 @@ def _matches(found: Any, wanted: Any) -> bool:
             return isinstance(found, dict)
         return all(_holds(found, name, operand) for name, operand in fields.items())
     return found == wanted
-
-
-def _with_lists(value: Any) -> Any:
-    """Replace tuples with lists at any depth, so that a filter ignores the difference."""
-    if isinstance(value, dict):
-        return {name: _with_lists(item) for name, item in cast("dict[str, Any]", value).items()}
-    return list(map(_with_lists, cast(Any, value))) if isinstance(value, list | tuple) else value
 
 
 def _holds(found: Any, name: str, operand: Any) -> bool:

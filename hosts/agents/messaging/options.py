@@ -51,13 +51,14 @@ def _version(value: Any) -> int:
 def _request_id(value: Any) -> str:
     if not isinstance(value, str) or not value:
         raise UsageError(f"request_id= must be a non-empty string, not {value!r:.60}")
-    size_bytes = len(check_text(value, "request_id=").encode())
+    value = check_text(value, "request_id=")
+    size_bytes = len(value.encode())
     if size_bytes > REQUEST_ID_BYTES_MAX:
         raise UsageError(
             f"request_id={value[:40]!r}... has {size_bytes} bytes; the limit is "
             f"{REQUEST_ID_BYTES_MAX}"
         )
-    return str.__str__(value)
+    return value
 
 
 CHECKS: Final[dict[str, Callable[[Any], Any]]] = {

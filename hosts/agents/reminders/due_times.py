@@ -73,12 +73,13 @@ def check_id(id_: object) -> str:
     """Return the ID if it is valid for a reminder. Raises `UsageError`, `LimitExceeded`."""
     if not isinstance(id_, str) or not id_:
         raise UsageError(f"a reminder's id must be a non-empty string, not {id_!r:.60}")
-    size_bytes = len(check_text(id_, "a reminder's id").encode())
+    id_ = check_text(id_, "a reminder's id")
+    size_bytes = len(id_.encode())
     if size_bytes > REMINDER_ID_BYTES_MAX:
         raise LimitExceeded(
             f"the id {id_[:40]!r}... has {size_bytes} bytes; the limit is {REMINDER_ID_BYTES_MAX}"
         )
-    return str.__str__(id_)
+    return id_
 
 
 def encode_data(id_: str, data: object) -> bytes:

@@ -30,8 +30,8 @@ from quorate.core.coordination.read_modify_write import modified
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
 from quorate.core.structures.type_guards import is_int
 from quorate.core.values import codec, typed
-from quorate.core.values.marks import has_enum
-from quorate.core.values.stored_values import encode_for_key, forget_unread, read_key
+from quorate.core.values.stored_values import decode_as, encode_for_key, forget_unread
+from quorate.core.values.typed.defaults import own_copy
 from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.buffer import TurnBuffer
@@ -353,10 +353,9 @@ class AgentState(PublicApi, TypedKeys):
             data = await self._encoded(full, key, options)
         else:
             data = await read_value(self, f"get {key}", partial(self._encoded, full, key, options))
-        what = self._keys.what(full)
-        if data is None or (type is None and not has_enum(data)):
-            return decoded(data, default, what)
-        return read_key(codec.read_value(data, what, keeps_bytes=True), type, what, self._keys, key)
+        if data is None:
+            return own_copy(default)
+        return decode_as(data, type, self._keys.what(full), (self._keys, key), default)
 
     async def _encoded(self, full: str, key: str, options: Any) -> bytes | None:
         view = await self._view(full, key, options, crdt=False)

@@ -22,8 +22,8 @@ from quorate.core.errors import StaleReplica, Unavailable, UsageError, WrongType
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
 from quorate.core.structures.type_guards import is_int
-from quorate.core.telemetry.usage_warnings import check_untyped_read
 from quorate.core.values import codec
+from quorate.core.values.stored_values import check_untyped_read
 from quorate.core.values.typed.defaults import own_copy
 from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.state.buffer import TurnBuffer
