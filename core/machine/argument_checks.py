@@ -29,7 +29,8 @@ def text(what: str, value: Any, bytes_max: int, bytes_min: int = 1) -> None:
 
 
 def namespace(value: Any) -> None:
-    text("namespace", value, limits.NAMESPACE_BYTES_MAX, 0)
+    if type(value) is not str or not value.isascii() or len(value) > limits.NAMESPACE_BYTES_MAX:
+        text("namespace", value, limits.NAMESPACE_BYTES_MAX, 0)
     if "\0" in value:
         raise UsageError("a namespace must not contain the character NUL")
 

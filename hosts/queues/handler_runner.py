@@ -27,7 +27,7 @@ from quorate.core.telemetry import tracing
 from quorate.core.telemetry.error_logging import Cause
 from quorate.core.values import typed
 from quorate.core.values.stored_values import check_enums
-from quorate.core.values.typed.details import plain_value
+from quorate.core.values.typed.details import DecodedValue
 from quorate.core.values.typed.type_hints import Hint, call_signature, function_hints
 from quorate.hosts.agents.model.durable import request_id
 from quorate.hosts.agents.model.retried_attempt import RetriedAttempt
@@ -92,8 +92,11 @@ class Stage:
 
     def read(self, value: Any) -> Any:
         """Convert a job's value to the type of the function's parameter."""
-        check_enums(value, self._hint, "the job")
-        return self._read.again(value) if self._read and self._read.converts else plain_value(value)
+        convert = self._read and self._read.converts and self._read.again
+        if type(value) is DecodedValue:
+            check_enums(value, self._hint, "the job")
+            value = value if convert else value.plain
+        return convert(value) if convert else value
 
     async def call(self, value: Any) -> Any:
         """Call the stage's function, in a thread if it is a plain function.

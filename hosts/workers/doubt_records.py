@@ -5,9 +5,10 @@ with them. `retried_attempt.py` writes it, and an operator's retry adds a choice
 """
 
 from dataclasses import astuple, dataclass, field
+from hashlib import blake2b
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Self
 
-from quorate.core.calls.caller import digest, unrecorded
+from quorate.core.calls.caller import DIGEST_BYTES, unrecorded
 from quorate.core.coordination.kv import KV
 from quorate.core.errors import Refused, UsageError
 from quorate.core.group.namespaces import RECEIPTS
@@ -36,7 +37,8 @@ class WorkId(NamedTuple):
 
     @property
     def doubts_key(self) -> str:
-        return f"{_prefix(self.name)}{digest(self.owner, self.part).hex()}"
+        part = f"{self.owner}\0{self.part}".encode(errors="surrogatepass")
+        return _prefix(self.name) + blake2b(part, digest_size=DIGEST_BYTES).hexdigest()
 
     def doubts_in(self, machine: Machine) -> bytes:
         """Return the encoded record of this work, or b""."""
@@ -83,7 +85,8 @@ class Doubts:
 
 
 def _prefix(name: tuple[str, ...]) -> str:
-    return f"doubts {digest(*name).hex()} "
+    text = "\0".join(name).encode(errors="surrogatepass")
+    return f"doubts {blake2b(text, digest_size=DIGEST_BYTES).hexdigest()} "
 
 
 async def choose_delivery(

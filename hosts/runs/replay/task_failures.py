@@ -47,9 +47,10 @@ class TaskFailures:
 
     def note_main_step(self, name: str) -> None:
         """Note a step of the body's main task, which may react to the errors collected so far."""
-        seen = {n for n in self._unseen if not getattr(self._last_tasks[n], internals.UNRETRIEVED)}
-        self._unseen -= seen
-        self._seen_before |= dict.fromkeys(seen, len(self._main_steps))
+        for number in tuple(self._unseen):
+            if not getattr(self._last_tasks[number], internals.UNRETRIEVED):
+                self._unseen.remove(number)
+                self._seen_before[number] = len(self._main_steps)
         if self._seen_before:
             self._main_steps.append(name)
 
