@@ -26,7 +26,7 @@ from quorate.core.errors import Unreadable, UsageError
 from quorate.core.system.clock import fresh_random
 from quorate.core.values import marks
 from quorate.core.values.conversion import Conversion, differs_from_value, kinds_outside_objects
-from quorate.core.values.item_counts import ITEMS_MAX, count_items
+from quorate.core.values.item_counts import ITEMS_MAX, cbor_heads, count_items
 from quorate.core.values.typed.details import (
     DecodedValue,
     EncodedValue,
@@ -350,15 +350,9 @@ def show_parts(data: bytes, what: str) -> Any:
 def _end_of_item(data: bytes, at: int) -> int:
     """Return the end offset of the item that starts at `at`, without decoding it."""
     left = 1
-    while left and at < len(data):
-        kind, size = data[at] >> 5, data[at] & 31
-        at += 1
-        if size >= 24:
-            width = 1 << (size & 3)
-            size = int.from_bytes(data[at : at + width], "big")
-            at += width
-        left += (0, 0, 0, 0, size, 2 * size, 1, 0)[kind] - 1
-        at += size if kind in (2, 3) else 0
+    for _, end, enclosed in cbor_heads(data, at):
+        if not (left := left + enclosed - 1) or end >= len(data):
+            return end
     return at
 
 

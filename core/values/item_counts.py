@@ -5,6 +5,7 @@ decoder. A regular expression skips the short items, so Python code runs only fo
 """
 
 import re
+from collections.abc import Iterator
 from functools import cache
 from typing import Final, Literal, NamedTuple
 
@@ -84,6 +85,22 @@ def count_items(data: bytes | bytearray | memoryview, format_: Format, most: int
         at = end + 1 + width + extra + int.from_bytes(data[end + 1 : end + 1 + width])
         count += 1
     return count
+
+
+def cbor_heads(data: bytes, at: int = 0) -> Iterator[tuple[int, int, int]]:
+    """Yield the start and the end of each head from `at` on, and how many items it encloses.
+
+    The head of a string includes its content.
+    """
+    while (start := at) < len(data):
+        major, size = divmod(data[at], 32)
+        at += 1
+        if size >= 24:
+            width = 1 << (size & 3)
+            size = int.from_bytes(data[at : at + width])
+            at += width
+        at += size if major in (2, 3) else 0
+        yield start, at, (0, 0, 0, 0, size, 2 * size, 1, 0)[major]
 
 
 class ItemBudget:

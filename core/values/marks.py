@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from quorate.core.errors import UsageError
 from quorate.core.system.clock import fresh_random
+from quorate.core.values.item_counts import cbor_heads
 from quorate.core.values.typed.details import Reordered, UnsetKey
 from quorate.core.values.typed.round_trip import ATOMS, class_of
 from quorate.core.values.typed.serialize import sorted_members
@@ -53,21 +54,8 @@ def tag_matches(data: bytes, marks: re.Pattern[bytes]) -> tuple[bytes, int]:
 
 def tag_marks(data: bytes, marks: re.Pattern[bytes]) -> bytes:
     """Put `TAG` before each marked item of valid CBOR. It is exact, and slow."""
-    cuts = [0]
-    at = 0
-    while at < len(data):
-        head = data[at]
-        size = head & 31
-        if size >= 26 and marks.match(data, at):
-            cuts.append(at)
-        at += 1
-        if size >= 24:
-            width = 1 << (size & 3)
-            size = int.from_bytes(data[at : at + width])
-            at += width
-        if 0x40 <= head < 0x80:
-            at += size
-    return _TAG_BYTES.join(data[start:end] for start, end in pairwise([*cuts, len(data)]))
+    cuts = (at for at, _, _ in cbor_heads(data) if data[at] & 31 >= 26 and marks.match(data, at))
+    return _TAG_BYTES.join(data[start:end] for start, end in pairwise([0, *cuts, len(data)]))
 
 
 def with_detail(item: Any) -> object:

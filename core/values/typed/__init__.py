@@ -234,7 +234,9 @@ def _compile(hint: Hint, *, for_call: bool) -> Reader:
         compiled = compiler.compile(hint)
     except Exception as error:  # an annotation may be anything
         reason = f"the annotation is not supported ({error!r:.200})"
-        refuse = deserialize.Unknown(reason) if for_call else deserialize.instance(None, reason)
+        refuse = (
+            deserialize.UnsupportedType(reason) if for_call else deserialize.instance(None, reason)
+        )
         return Reader(refuse, is_vague=True)
     converts, unresolved = compiler.converts, tuple(compiler.unresolved)
     omits_enums = compiler.has_any and not compiler.may_have_enum

@@ -143,7 +143,7 @@ class Compiler:
             inner.compile(Hint(argument, hint.scope))
         may_mean_object = inner.converts or isinstance(kind, Unresolved)
         self.converts |= may_mean_object
-        return deserialize.Unknown(reason if may_mean_object else "")
+        return deserialize.UnsupportedType(reason if may_mean_object else "")
 
     def _annotated(self, arguments: tuple[Any, ...], scope: Scope) -> Read:
         inner, *notes = arguments

@@ -59,7 +59,7 @@ def unchanged(value: Any, memo: Memo) -> Any:
 
 
 @dataclasses.dataclass
-class Unknown:
+class UnsupportedType:
     """Passes on the values of a type that cannot be rebuilt. A union tries it last."""
 
     refusal: str
@@ -272,8 +272,8 @@ def union(members: Sequence[Read], name: str, *, prefer_plain: bool) -> Read:
 
     `prefer_plain`: where the value fits both as it is and as a declared type, leave it as it is.
     """
-    known = [member for member in members if not isinstance(member, Unknown)]
-    unknown = [member for member in members if isinstance(member, Unknown)]
+    known = [member for member in members if not isinstance(member, UnsupportedType)]
+    unknown = [member for member in members if isinstance(member, UnsupportedType)]
 
     def choose(value: Any, memo: Memo) -> Any:
         results: list[Any] = []

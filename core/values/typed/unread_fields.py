@@ -19,16 +19,16 @@ from quorate.core.values.typed.serialize import flatten
 _NESTED: Final = (dict, Reordered, list, tuple)
 
 
-class _Part(NamedTuple):
+class _ReadPart(NamedTuple):
     """An object or a container, as it was before the function ran."""
 
     value: Any
     form: str
     """For an item of a list: recognises an unchanged copy."""
-    marks: dict[object, Any]
+    clues: dict[object, Any]
     """For an item of a list: recognises a changed copy. The values keep their addresses in use."""
     unread: dict[Any, Any]
-    parts: dict[Any, _Part]
+    parts: dict[Any, _ReadPart]
     """The nested parts, by attribute, key or index."""
     has_unread: bool
 
@@ -67,23 +67,23 @@ def _fields(value: Any, plain: Any) -> Iterator[tuple[Any, Any, Any]]:
             yield inner if name is None else (name, inner), held, form
 
 
-def _marks(value: Any, plain: Any, *, is_stored: bool) -> dict[object, Any]:
+def _clues(value: Any, plain: Any, *, is_stored: bool) -> dict[object, Any]:
     """Return what a copy shares with its origin: the `id`, and the very objects in its fields.
 
     Equal values are not enough: a new item may have the same quantity or status by chance.
     """
     fields = list(_fields(value, plain))
-    marks: dict[object, Any] = {
+    clues: dict[object, Any] = {
         (name, id(part)): part
         for name, part, item in fields
         if not is_stored or _is_own(part, item)
     }
     keys = [field for field in fields if field[0] == "id"]
-    if fields and not (is_stored and (marks or keys)):  # the last resort is a first field
+    if fields and not (is_stored and (clues or keys)):  # the last resort is a first field
         name, part, _ = fields[0]
         if str(name).endswith("_id") or (type(part) is str and len(part) == 1):
             keys.append(fields[0])
-    return marks | {(name, _form(part)): None for name, part, item in keys if item is not None}
+    return clues | {(name, _form(part)): None for name, part, item in keys if item is not None}
 
 
 def _is_own(value: Any, plain: Any) -> bool:
@@ -113,15 +113,15 @@ class UnreadFields:
         self._read = read
         self._what = what
         self._is_used: dict[object, bool] = {}
-        self._by_id: dict[int, _Part] = {}
+        self._by_id: dict[int, _ReadPart] = {}
         self._reused: set[int] = set()
         self.root = self._record(read.result, read.plain, is_item=False)
 
-    def _record(self, value: Any, plain: Any, *, is_item: bool) -> _Part:
+    def _record(self, value: Any, plain: Any, *, is_item: bool) -> _ReadPart:
         form = _form(value) if is_item else ""
         if value is None or plain.__class__ not in _NESTED:
-            return _Part(value, form, {}, {}, {}, has_unread=False)
-        marks = _marks(value, plain, is_stored=True) if is_item else {}
+            return _ReadPart(value, form, {}, {}, {}, has_unread=False)
+        clues = _clues(value, plain, is_stored=True) if is_item else {}
         is_list = plain.__class__ is not dict
         unread = {} if is_list else self._left_out(value, plain)
         parts = {
@@ -130,7 +130,7 @@ class UnreadFields:
             if key not in unread
         }
         has_unread = bool(unread) or any(part.has_unread for part in parts.values())
-        self._by_id[id(value)] = recorded = _Part(value, form, marks, unread, parts, has_unread)
+        self._by_id[id(value)] = recorded = _ReadPart(value, form, clues, unread, parts, has_unread)
         return recorded
 
     def _left_out(self, value: Any, plain: dict[Any, Any]) -> dict[Any, Any]:
@@ -169,7 +169,7 @@ class UnreadFields:
         for _, part, item in _parts(value, plain) if plain.__class__ in _NESTED else ():
             self._find_reused(part, item)
 
-    def _restore(self, value: Any, plain: Any, before: _Part | None) -> None:
+    def _restore(self, value: Any, plain: Any, before: _ReadPart | None) -> None:
         """`before` is the part that had the place of `value`."""
         if value is None or plain.__class__ not in _NESTED:
             return
@@ -186,22 +186,24 @@ class UnreadFields:
         if before and is_dict:
             plain.update({key: item for key, item in before.unread.items() if key not in plain})
 
-    def _is_replaced(self, part: _Part) -> bool:
+    def _is_replaced(self, part: _ReadPart) -> bool:
         return id(part.value) not in self._reused
 
-    def _aligned(self, old: dict[Any, _Part], new: list[tuple[Any, Any, Any]]) -> dict[Any, _Part]:
+    def _aligned(
+        self, old: dict[Any, _ReadPart], new: list[tuple[Any, Any, Any]]
+    ) -> dict[Any, _ReadPart]:
         """Return the predecessor of each new item of a list that is not one of the old objects.
 
-        An item succeeds the only removed one whose marks it has, or else one that it equals.
+        An item succeeds the only removed one whose clues it has, or else one that it equals.
         """
         removed = {id(part): part for part in old.values() if self._is_replaced(part)}
         added = {at: value for at, value, _ in new if id(value) not in self._by_id}
         if not any(part.has_unread for part in removed.values()):
             return {}
-        aligned = _by_marks(removed, [item for item in new if item[0] in added])
+        aligned = _by_clues(removed, [item for item in new if item[0] in added])
         for at, part in aligned.items():
             del added[at], removed[id(part)]
-        copies = defaultdict[str, tuple[list[int], list[_Part]]](lambda: ([], []))
+        copies = defaultdict[str, tuple[list[int], list[_ReadPart]]](lambda: ([], []))
         for at, value in added.items():
             copies[_form(value)][0].append(at)
         for part in removed.values():
@@ -225,16 +227,18 @@ class UnreadFields:
         return aligned
 
 
-def _by_marks(removed: dict[int, _Part], added: list[tuple[Any, Any, Any]]) -> dict[Any, _Part]:
-    """Pair each added item with a removed one, if neither shares a mark with any other."""
+def _by_clues(
+    removed: dict[int, _ReadPart], added: list[tuple[Any, Any, Any]]
+) -> dict[Any, _ReadPart]:
+    """Pair each added item with a removed one, if neither shares a clue with any other."""
     owners = dict[object, int | None]()
     for key, part in removed.items():
-        for mark in part.marks:
-            owners[mark] = None if mark in owners else key
+        for clue in part.clues:
+            owners[clue] = None if clue in owners else key
     heirs = defaultdict[int, list[Any]](list)
     for at, value, plain in added:
         origins = {
-            key for mark in _marks(value, plain, is_stored=False) if (key := owners.get(mark))
+            key for clue in _clues(value, plain, is_stored=False) if (key := owners.get(clue))
         }
         for key in origins:
             heirs[key].append(at if len(origins) == 1 else None)
