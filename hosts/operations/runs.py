@@ -539,7 +539,7 @@ class DeletedRun(Struct):
     python="Run.delete",
     command=Command(
         "run delete",
-        "id --etag",
+        "id --etag --request-id",
         show=lambda body, _: "deleted" if body["deleted"] else "it does not exist",
     ),
 )
