@@ -103,7 +103,7 @@ async def test_a_graceful_stop_of_the_clients_host_makes_no_dead_letter(ends_in_
 @pytest.mark.heavy_if(lambda fate: fate == "moves")
 @scenario
 async def test_a_client_follows_the_tells_that_its_stopped_host_has_passed_on(fate):
-    async with events_on_last(5, client_grace_s=1, drain_timeout_s=60) as cluster:
+    async with events_on_last(5, drain_timeout_s=60) as cluster:
         cluster.hosts["d"].agents.register(Events)
         await cluster.hosts["d"].agents.ready(60)
         async with quorate.connect(cluster.hosts["a"].admin_address, **PATIENT) as client:
