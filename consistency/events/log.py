@@ -110,11 +110,11 @@ class _TypedEvents[V = Any](AsyncGenerator[Event[V]]):
             if self._kind is None:
                 return event
             raise event.value
-        value = named.value_with_marks(event)
-        if self._kind is None and value is event.value:
+        stored = named.value_with_marks(event)
+        if self._kind is None and stored is event.value:
             return event
         position = f"{event.log}/{event.strand}/{event.number}"
-        return event._replace(value=read_as(value, self._kind, f"the value of {position!r}"))
+        return event._replace(value=read_as(stored, self._kind, f"the value of {position!r}"))
 
     async def athrow(self, *error: Any) -> Event[V]:
         return await self._events.athrow(*error)
