@@ -26,7 +26,9 @@ class _Register[P](DotStore[P]):
     def apply_op(
         self, op: str, args: list[Any], actor: int, seq: int, stamp: int, delta: _Register[P]
     ) -> None:
-        data = element_bytes(args[0], REGISTER_BYTES_MAX, "a value") if op == "set" else None
+        data = None
+        if op == "set":
+            data = element_bytes(args[0], REGISTER_BYTES_MAX, "a value", keeps_tuples=True)
         self.remove_all(delta.context)
         if data is not None:
             payload = self._payload(stamp, data)

@@ -140,7 +140,7 @@ class Sequence(DotStore[Item]):
         order = self.order
         if size + len(items) > SEQUENCE_ITEMS_MAX:
             raise LimitExceeded(f"a sequence has at most {SEQUENCE_ITEMS_MAX} items")
-        values = [element_bytes(item, ELEMENT_BYTES_MAX, "an item") for item in items]
+        values = list(map(_item_bytes, items))
         left = order[at - 1] if at else ()
         right = order[at] if at < size else ()
         first = seq - len(values) + 1
@@ -161,7 +161,7 @@ class Sequence(DotStore[Item]):
         self, at: int, value: object, actor: int, seq: int, stamp: int, delta: Sequence
     ) -> None:
         place = self.order[at]
-        item = (place, stamp, element_bytes(value, ELEMENT_BYTES_MAX, "an item"))
+        item = (place, stamp, _item_bytes(value))
         for dot in self.cells[place]:
             self.remove_dot(*dot, delta.context)
         self.put_dot(actor, seq, item)
@@ -201,3 +201,7 @@ def _index(index: object, size: int) -> int:
         reason = f"the range is 0 to {size - 1}" if size else "the sequence is empty"
         raise UsageError(f"sequence: invalid index {index!r:.60}; {reason}")
     return index
+
+
+def _item_bytes(item: object) -> bytes:
+    return element_bytes(item, ELEMENT_BYTES_MAX, "an item", keeps_tuples=True)

@@ -21,6 +21,7 @@ from quorate.core.values.codec import (
     show_value,
     without_details,
 )
+from quorate.core.values.marks import with_tuple_pairs, without_tuple_pairs
 from quorate.core.values.typed import as_plain
 
 FIELD: Final = b"\xff"
@@ -29,17 +30,23 @@ EXACT: Final = b""
 """Precedes the arguments of `Crdt.value_for` in a read."""
 
 
-def element_bytes(value: object, bytes_max: int, what: str) -> bytes:
-    """Return the canonical bytes of a value.
+def element_bytes(value: object, bytes_max: int, what: str, *, keeps_tuples: bool = False) -> bytes:
+    """Return the canonical bytes of a value. In a set, a tuple is the same element as a list.
 
     Raises `UsageError` if it cannot be encoded, and `LimitExceeded` above `bytes_max`.
     """
     data = without_details(encode_value(value))
     if isinstance(value, dict | list | tuple):
-        data = recode(_ordered(as_plain(cast("object", value))))
+        ordered = _ordered(as_plain(cast("object", value)))
+        data = recode_with_tuples(ordered) if keeps_tuples else recode(ordered)
     if len(data) > bytes_max:
         raise LimitExceeded(f"{what} of {len(data)} bytes exceeds the limit of {bytes_max}")
     return data
+
+
+def recode_with_tuples(value: object) -> bytes:
+    """Like `recode`, but a tuple stays one."""
+    return without_tuple_pairs(recode(with_tuple_pairs(value)))
 
 
 def as_stored(value: object) -> Any:
@@ -75,7 +82,9 @@ def _ordered(value: object) -> object:
     """Sort all dict keys by their encoding. The value was already encoded, so depth is bounded."""
     if is_dict(value):
         return {key: _ordered(value[key]) for key in sorted(value, key=recode)}
-    return list(map(_ordered, value)) if is_list_or_tuple(value) else value
+    if not is_list_or_tuple(value):
+        return value
+    return (tuple if isinstance(value, tuple) else list)(map(_ordered, value))
 
 
 def shown(data: bytes, kind: str) -> Any:

@@ -426,13 +426,15 @@ def error_of(name: str, text: str, outcome: str) -> QuorateError:
     return NotCommitted(text) if outcome == "not_applied" else OutcomeUnknown(text)
 
 
-def packed(args: list[Any]) -> list[Any] | bytes:
+def packed(args: list[Any], *, keeps_tuples: bool = True) -> list[Any] | bytes:
     """Prepare the arguments of an operation for a message.
 
     User values that are deeply nested or have unusual types are encoded as bytes, so that the
-    enclosing message stays decodable. Raises `UsageError`.
+    enclosing message stays decodable. So are tuples, which it would turn into lists. Raises
+    `UsageError`.
     """
-    if fits(args, PLAIN_LEVELS_MAX):
+    converted = set[type]() if keeps_tuples else None
+    if fits(args, PLAIN_LEVELS_MAX, converted=converted) and not converted:
         return args
     return codec.encode_value(args, depth_max=VALUE_DEPTH_MAX + CALL_LEVELS)
 

@@ -409,11 +409,9 @@ class Store[V = Any](PublicApi, TypedKeys):
 
         def intent() -> object:
             # `delete` resets a CRDT, and its repeat no longer finds one.
-            return (
-                "delete"
-                if op == "reset"
-                else codec.canonical(codec.encode_value([op, packed(args)]))
-            )
+            if op == "reset":
+                return "delete"
+            return codec.canonical(codec.encode_value([op, packed(args, keeps_tuples=False)]))
 
         return await self._write(
             key,

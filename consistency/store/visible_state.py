@@ -10,7 +10,7 @@ from math import inf
 from typing import Any, NamedTuple
 
 from quorate.consistency.crdt.sets import Elements
-from quorate.consistency.crdt.values import EXACT
+from quorate.consistency.crdt.values import EXACT, recode_with_tuples
 from quorate.consistency.replica.states import (
     GROUP,
     CrdtState,
@@ -138,11 +138,11 @@ def _crdt_view(state: CrdtState, among: Sequence[bytes] | None) -> View:
     crdt = state.crdt
     saw = crdt.context.highs()
     if among and among[0] == EXACT:
-        value = codec.recode(crdt.value_for(among[1:]))
-    elif among is not None and isinstance(crdt, Elements):
-        value = codec.recode(crdt.value_among(among))
+        value = recode_with_tuples(crdt.value_for(among[1:]))
+    elif isinstance(crdt, Elements):
+        value = codec.recode(crdt.value() if among is None else crdt.value_among(among))
     else:
-        value = codec.recode(crdt.value())
+        value = recode_with_tuples(crdt.value())
     actor, seq = max(saw.items(), default=(0, 0))
     version = Version(actor, seq, state.stamp)
     join_into(saw, state.deps)

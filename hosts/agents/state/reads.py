@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
+from quorate.consistency.crdt.values import recode_with_tuples
 from quorate.consistency.guarantees.levels import STRONG_READ_LEVELS, ReadLevel
 from quorate.consistency.guarantees.session import Session
 from quorate.consistency.replica.states import GROUP, CrdtState
@@ -150,7 +151,7 @@ class StateReads:
             draft = buffer.draft_of(key)
             if draft is not None:
                 crdt = draft.draw(self._plane.replica.read(core.name, key))
-                data = codec.recode(crdt.value_for(among[1:]) if among else crdt.value())
+                data = recode_with_tuples(crdt.value_for(among[1:]) if among else crdt.value())
                 alive = not crdt.is_empty()
                 return View(draft.kind, alive, data, None, (data,), "", {}, draft.stamp)
         if progress.is_home or progress.holder.degraded:

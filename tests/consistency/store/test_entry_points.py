@@ -17,7 +17,6 @@ from quorate.consistency.crdt.limits import MAP_DEPTH_MAX
 from quorate.consistency.store.rpc import packed, unpacked
 from quorate.core.errors import LimitExceeded
 from quorate.core.values import codec
-from quorate.core.values.typed.serialize import with_lists
 from tests.consistency.store.conftest import StoreCluster
 from tests.core.values.any_value import VALUES, comparable
 
@@ -156,8 +155,8 @@ def test_a_value_round_trips_or_is_refused(harness: StoreCluster, entry_point: s
     def scenario(value: Any) -> None:
         try:
             stored = codec.decode_value(codec.encode_value(value))
-            if entry_point in ("lww_register", "mv_register", "or_set", "sequence"):
-                stored = codec.decode_value(codec.recode(stored))  # a CRDT has no tuples
+            if entry_point == "or_set":
+                stored = codec.decode_value(codec.recode(stored))  # a set has no tuples
         except UsageError:
             with pytest.raises(UsageError):
                 harness.run(ENTRY_POINTS[entry_point](a, b, harness.name(), value))
@@ -222,4 +221,4 @@ def test_an_operation_that_is_sent_to_an_owner_fits_a_message(args: list[Any]) -
         {"type": "call", "args": ["s", "k", [1], ["op", "or_map", "update", sent]]}
     )
     _, _, _, call = codec.loads(message)["args"]
-    assert comparable(with_lists(unpacked(call[3]))) == comparable(with_lists(args))
+    assert comparable(unpacked(call[3])) == comparable(args)

@@ -38,7 +38,7 @@ def test_a_value_arrives_unchanged_or_is_refused(
         finally:
             await here.agents.stop(name)
         wanted = comparable(codec.decode_value(codec.encode_value(value)))
-        element = comparable(codec.decode_value(codec.recode(value)))  # a CRDT has no tuples
+        element = comparable(codec.decode_value(codec.recode(value)))  # a set has no tuples
         assert [comparable(one) for one in found] == [*3 * [wanted], element, *2 * [wanted]]
 
     @seed(12)
