@@ -22,7 +22,7 @@ from quorate.hosts.runs.rows import OVER
 from quorate.hosts.runs.run import Run
 
 if TYPE_CHECKING:
-    from quorate.hosts.runs.watch import RunPieces
+    from quorate.hosts.runs.pieces import RunPieces
 
 END_S: Final = 10.0
 """How long a reader that got an error waits to learn whether it is the run's own."""

@@ -8,12 +8,13 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.values import codec
 from quorate.core.values.typed.details import EncodedValue
 from quorate.hosts.runs.call_scopes import BodyScope, current_scope, release_host
+from quorate.hosts.runs.pieces import RunPieces
 from quorate.hosts.runs.result_metadata import note_of, read_result, with_note
 from quorate.hosts.runs.retention import next_erasures
 from quorate.hosts.runs.rows import check_channel, check_name
 from quorate.hosts.runs.run_handle_service import RunHandleService
 from quorate.hosts.runs.timeline import PAGE_ENTRIES_MAX, check_page
-from quorate.hosts.runs.watch import RunPieces, RunWatch
+from quorate.hosts.runs.watch import RunWatch
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 from quorate.hosts.workers.doubt_records import RetryDelivery, choose_delivery
 

@@ -31,6 +31,7 @@ from quorate.hosts.runs.call_scopes import (
 from quorate.hosts.runs.concurrency_keys import QUEUED_MS
 from quorate.hosts.runs.counters import has_messages
 from quorate.hosts.runs.index import current_status
+from quorate.hosts.runs.pieces import RunPieces
 from quorate.hosts.runs.retention import is_being_deleted, next_deletes
 from quorate.hosts.runs.retry_plan import acceptance, retry_refusal, retry_writes, steps_of
 from quorate.hosts.runs.rows import (
@@ -56,7 +57,6 @@ from quorate.hosts.runs.step_gate import waiting_for
 from quorate.hosts.runs.timeline import timeline_of
 from quorate.hosts.runs.waiting_undo import not_undone
 from quorate.hosts.runs.watch import (
-    RunPieces,
     RunWatch,
     answer_of,
     catch_up,

@@ -11,10 +11,11 @@ from quorate.hosts.agents.messaging.invocation import Invocation, To
 from quorate.hosts.agents.model.envelope import error_of
 from quorate.hosts.agents.model.signatures import PASS_THROUGH
 from quorate.hosts.runs.listing import describe_all
+from quorate.hosts.runs.pieces import is_failure_of_run
 from quorate.hosts.runs.result_metadata import read_result
 from quorate.hosts.runs.run_handle_service import RunHandleService
 from quorate.hosts.runs.runs import read_page
-from quorate.hosts.runs.watch import answer_of, is_failure_of_run
+from quorate.hosts.runs.watch import answer_of
 from quorate.hosts.server.rpc.agents import Message, opened
 from quorate.hosts.server.rpc.call import Call
 from quorate.hosts.user_code.value_validation import check_id

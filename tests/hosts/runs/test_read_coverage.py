@@ -3,11 +3,13 @@
 import asyncio
 import inspect
 from collections import defaultdict
+from unittest.mock import Mock
 
 import pytest
 
 import quorate
 from quorate.core.version import COMMAND_VERSION_MIN
+from quorate.hosts.client.runs import RemoteRunHandleService
 from quorate.hosts.runs import call_matcher
 from quorate.hosts.runs.body_calls import BodyCalls
 from tests.async_tests import run_test
@@ -74,6 +76,7 @@ REFUSED = {
     "Store.on_change": lambda _, host: host.store("s").on_change(print),
     "Topic.watch": lambda _, host: anext(host.topic("t").watch()),
     "TopicWatch.work": lambda _, host: host.topic("t").watch(group="g").work(str),
+    "a client's stream": lambda *_: RemoteRunHandleService(Mock(), "r").pieces(0, ""),
     "a stream": lambda shop, _: anext(shop.agents.get(Shop, "shop").words()),
     "a stream of an unknown class": lambda shop, _: anext(shop.agents.get("shop").words()),
 }
