@@ -24,6 +24,7 @@ from quorate.core.errors import (
     AgentNotFound,
     BreakerOpen,
     Overloaded,
+    QuorateError,
     StartFailed,
     UsageError,
 )
@@ -90,10 +91,9 @@ class _Members:
 _MEMBERS: WeakValueDictionary[tuple[ProxyOf, str, Any, int], _Members] = WeakValueDictionary()
 
 
-def _is_refusal(error: Exception, member: str) -> bool:
-    """Return whether the member refused a call, and not whether one of its own calls failed."""
-    # A failed run sets no `RAISED_IN`, so the error must also name the member.
-    return vars(error).get(RAISED_IN) != member and repr(member) in str(error)
+def _is_refusal(error: QuorateError) -> bool:
+    """Return whether a call was refused, and did not fail in the member's turn or run."""
+    return error.outcome == "not_applied" and RAISED_IN not in vars(error)
 
 
 class _Route:
@@ -132,7 +132,7 @@ class _Route:
             try:
                 return await self._ask(name, method, args, kwargs)
             except (AgentNotFound, BreakerOpen, Overloaded, StartFailed) as error:
-                if not _is_refusal(error, name) or IS_CHANGING in str(error):
+                if not _is_refusal(error) or IS_CHANGING in vars(error):
                     raise
         for wait_s in RESTART_WAITS_S:
             await members.names(fresh=True)
@@ -140,7 +140,7 @@ class _Route:
             try:
                 return await self._ask(name, method, args, kwargs)
             except AgentNotFound as error:
-                if not (is_strict and wait_s and _is_refusal(error, name)):
+                if not (is_strict and wait_s and _is_refusal(error)):
                     raise
             await asyncio.sleep(wait_s)
         raise AssertionError("the last attempt has no wait")
@@ -159,7 +159,7 @@ class _Route:
             except OverloadTimeout as error:
                 wait_s = backoff_s(next(refusals), RETRY_AFTER_S, CHANGE_WAIT_MAX_S)
                 left_s = until - now() - wait_s
-                if IS_CHANGING not in str(error) or not _is_refusal(error, name) or left_s <= 0:
+                if IS_CHANGING not in vars(error) or not _is_refusal(error) or left_s <= 0:
                     raise
             if self._options.get("timeout"):
                 route = self.options(timeout=left_s)

@@ -21,7 +21,8 @@ from quorate.hosts.agents.state.keys import NAMESPACE, SIZE, Keys, scope_of
 
 CHANGING: Final = 0
 """The size of a pool while a new definition is checked and applied. No call matches it."""
-IS_CHANGING: Final = "its pool is being redefined"
+IS_CHANGING: Final = "_quorate_pool_is_changing"
+"""An attribute of the refusal of a call during that time. It travels with the error."""
 RETRY_AFTER_S: Final = 0.05
 
 
@@ -46,9 +47,11 @@ def check_call(machine: Machine, member: str, size: int) -> None:
     recorded = recorded_size(machine, pool)
     if recorded == CHANGING:
         refusal = OverloadTimeout(
-            f"agent {member!r} did not take the call: {IS_CHANGING}", retry_after=RETRY_AFTER_S
+            f"agent {member!r} did not take the call: its pool is being redefined",
+            retry_after=RETRY_AFTER_S,
         )
         vars(refusal)[NOT_STARTED] = True
+        vars(refusal)[IS_CHANGING] = True
         raise refusal
     if recorded is not None and recorded != size:
         raise wrong_size(pool.name, recorded, size)

@@ -76,6 +76,10 @@ class Worker(Ledger):
         raise ConnectionError("the database is down")
 
     @quorate.durable
+    async def miss_colleague(self):
+        raise quorate.AgentNotFound(f"agent {self.name!r} has no colleague")
+
+    @quorate.durable
     async def nap(self, wait_s):
         await pause(wait_s)
         return self.name
@@ -394,6 +398,13 @@ async def test_a_key_has_one_member_under_load_and_while_that_member_is_down():
         with pytest.raises(quorate.StartFailed):
             await pool.at("ann").who()
         assert await pool.prefer("ann").who() != home
+
+
+async def test_a_run_whose_error_reads_like_a_refusal_is_not_repeated():
+    async with started(Pool(Worker, size=2)) as (cluster, _, pool):
+        with pytest.raises(quorate.AgentNotFound, match="no colleague"):
+            await pool.any.miss_colleague()
+        assert len(await cluster.hosts["a"].runs.list()) == 1
 
 
 # --- injected bugs --------------------------------------------------------------------------------
