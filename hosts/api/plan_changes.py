@@ -19,8 +19,7 @@ lazy from quorate.hosts.runs.rows import agent_and_id, open_run
 
 MOVE_KEYS: Final = "move_keys"
 DISCARD_STATE: Final = "discard_state"
-LOG_SEARCH_KEYS: Final = 100
-SLICE_RUNS: Final = 50
+SLICE_ROWS: Final = 50
 INSPECTED_AGENTS_MAX: Final = 32
 """How many agents are inspected at a time."""
 
@@ -154,17 +153,24 @@ async def _loss_of(keeper: Agent, name: str, counts_kept: bool) -> str:
         has_state = True
     machine = await _current_machine(keeper)
     prefix = Keys(name, scope_of(name, record.life, kept=is_kept)).prefix
-    rows = machine.kv_range(prefix=prefix, ns=NAMESPACE, limit=LOG_SEARCH_KEYS)
-    has_events = any("\0" in row.key for row in rows)  # `inspect` does not list event logs
-    if (has_state or has_events) and (counts_kept or not is_kept):
+    if (counts_kept or not is_kept) and (has_state or await _has_events(machine, prefix)):
         return "state"
     return await _unfinished_work(machine, name)
+
+
+async def _has_events(machine: Machine, prefix: str) -> bool:
+    """Return whether an agent has a strong event log, which `inspect` does not list."""
+    for rows in batched(machine.kv_rows(prefix, NAMESPACE), SLICE_ROWS, strict=False):
+        if any("\0" in row.key for row in rows):
+            return True
+        await asyncio.sleep(0)
+    return False
 
 
 async def _unfinished_work(machine: Machine, name: str) -> str:
     if machine.reminders(name):
         return "a reminder"
-    for listed in batched(machine.kv_rows(f"{name}*", OPEN_RUNS), SLICE_RUNS, strict=False):
+    for listed in batched(machine.kv_rows(f"{name}*", OPEN_RUNS), SLICE_ROWS, strict=False):
         # A run that has ended can still be listed.
         if any(open_run(machine, agent_and_id(row.key)[1]) for row in listed):
             return "an open run"

@@ -9,7 +9,10 @@ import quorate
 from quorate import Child, Pool, Supervisor, UsageError
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import Unsupported
+from quorate.core.machine import commands
+from quorate.core.values import codec
 from quorate.hosts.agents.state import pool_size
+from quorate.hosts.agents.state.keys import NAMESPACE, scope_of
 from quorate.hosts.api import plan_changes
 from quorate.hosts.api import pool as pools
 from quorate.hosts.api.agent_service import AgentService
@@ -347,6 +350,18 @@ async def test_kept_state_blocks_only_a_resize():
 async def test_an_event_log_is_state():
     async with started(Pool(Ledger, size=1)) as (_, agents, pool):
         await pool.any.record()
+        with pytest.raises(UsageError, match="move_keys"):
+            await redefine(agents, Pool(Ledger, size=2))
+
+
+async def test_an_event_log_behind_many_tombstones_is_state():
+    async with started(Pool(Ledger, size=1)) as (cluster, agents, pool):
+        await pool.any.record()
+        group = cluster.hosts["a"].runtime.group
+        scope = scope_of("s/0", group.machine.agent("s/0").life, kept=False)
+        for number in range(120):
+            tombstone = commands.put(f"{scope}/a{number}", codec.dumps([1, None]), ns=NAMESPACE)
+            await group.propose(tombstone, 64, None)
         with pytest.raises(UsageError, match="move_keys"):
             await redefine(agents, Pool(Ledger, size=2))
 
