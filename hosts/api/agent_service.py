@@ -299,9 +299,15 @@ class AgentService:
         return request
 
     async def stop(
-        self, name: str, reason: str, life: int = 0, /, **change: Unpack[WriteKeywords]
+        self,
+        name: str,
+        reason: str,
+        life: int = 0,
+        epoch: int = 0,
+        /,
+        **change: Unpack[WriteKeywords],
     ) -> bool:
-        """Raises `NotFound` if `life` is given and the agent has another."""
+        """Raises `NotFound` if `life` or `epoch` is given and the agent has another."""
         await wait_for_deferred_tell(current_turn.get(), name, change.get("timeout"))
         check_no_deferred_tell(current_turn.get(), name, "stop()")
         request = self._begin_write(change)
@@ -315,7 +321,12 @@ class AgentService:
             left_s = self._left_s(until)
             once = None if request is None else (f"agent\0{name}\0stop", request, None)
             died = await self._bindings.stop(
-                name, life=life, reason=reason[:REASON_CHARS_MAX], timeout=left_s, once=once
+                name,
+                epoch=epoch,
+                life=life,
+                reason=reason[:REASON_CHARS_MAX],
+                timeout=left_s,
+                once=once,
             )
             present = self._directory.lookup(name)
             if present is not None and record is not None and present.life == record.life:
@@ -457,12 +468,14 @@ class AgentService:
     async def describe(self, timeout: float | None, name: str) -> dict[str, Any]:
         return (await self._found(name, self._until(timeout)))[1]
 
-    async def inspect(self, timeout: float | None, name: str, limit: int) -> dict[str, Any]:
+    async def inspect(
+        self, timeout: float | None, name: str, limit: int, hold_s: int = 0
+    ) -> dict[str, Any]:
         until = self._until(timeout)
         while True:
             record, _ = await self._found(name, until)
             try:
-                return await self.remote.state(name, record, limit, until)
+                return await self.remote.state(name, record, limit, until, hold_s)
             except NotCommitted:  # it may be moving
                 has_moved = self._directory.lookup(name) != record
                 if not (has_moved or await self._directory.wait(name, until, PLACEMENT_WAIT_S)):

@@ -23,6 +23,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.rpc import Reply
 from quorate.core.structures.type_guards import is_dict
+from quorate.core.system.tasks import resolve
 from quorate.core.values import codec
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.agents.health.latency_targets import LatencyTargets
@@ -32,6 +33,7 @@ from quorate.hosts.workers.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
+    from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.health.monitor import HealthMonitor
     from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.migration.drain import Drain
@@ -146,18 +148,25 @@ class AgentRpc(TaskOwner):
         return shown
 
     async def state(
-        self, name: str, record: AgentRecord, limit: int, until: float
+        self, name: str, record: AgentRecord, limit: int, until: float, hold_s: int = 0
     ) -> dict[str, Any]:
-        """Fetch the agent's stored state from its host. Raises `Unavailable`."""
-        return await self._ask(record.host, STATE, [name, record.epoch, limit], until)
+        """Fetch the agent's stored state from its host. Raises `Unavailable`.
+
+        With `hold_s`, the agent runs no further turn under the `epoch` in the answer. Unless it is
+        stopped or restarted first, its host restarts it after that time. 0.5.0 ignores `hold_s`.
+        """
+        return await self._ask(record.host, STATE, [name, record.epoch, limit, hold_s], until)
 
     def _on_state(self, peer: str, args: list[Any], reply: Reply) -> None:
-        self._answer(self._inspect_state(str(args[0]), int(args[1]), int(args[2])), reply)
+        self._answer(self._inspect_state(str(args[0]), *map(int, args[1:4])), reply)
 
-    async def _inspect_state(self, name: str, epoch: int, limit: int) -> dict[str, Any]:
+    async def _inspect_state(
+        self, name: str, epoch: int, limit: int, hold_s: int = 0
+    ) -> dict[str, Any]:
         await self._hear_of(name, epoch)
         activation = self.parts.activations.activation_for(name, epoch)
         found: dict[str, Any] = {}
+        inspected: asyncio.Future[BaseException | None] = self.context.loop.create_future()
 
         async def read_state(agent: Any) -> None:
             names: list[str] = await agent.state.keys(limit=limit + 1)
@@ -173,10 +182,28 @@ class AgentRpc(TaskOwner):
             found["statistics"] = activation.state.statistics()
             if agent.keep_state:
                 found["keep_state"] = True
+            if hold_s:
+                assert activation.turn is not None
+                activation.turn.until = 0
+                found["epoch"] = activation.epoch
+                resolve(inspected)
+                await asyncio.Event().wait()  # the end of the activation cancels this turn
 
-        if (error := await activation.run_turn(read_state, label="inspect")) is not None:
+        ended = activation.run_turn(read_state, label="inspect")
+        await asyncio.wait([inspected, ended], return_when=asyncio.FIRST_COMPLETED)
+        if inspected.done():
+            self._tasks.spawn(self._end_hold(activation, ended, hold_s))
+        elif (error := ended.result()) is not None:
             raise as_agent_error(error)
         return found
+
+    async def _end_hold(
+        self, activation: Activation, turn: asyncio.Future[BaseException | None], hold_s: int
+    ) -> None:
+        """Restart a held agent. Its new epoch refuses a stop that is still on its way."""
+        await asyncio.wait([turn], timeout=hold_s)
+        if self.parts.activations.live.get(activation.name) is activation:
+            await self.health_monitor.restarts.restart_now(activation, "it was not stopped in time")
 
     async def restart(self, record: AgentRecord, old_epoch: int, why: str, until: float) -> None:
         """Have the agent's host end its instance of `old_epoch`, and activate a later one.

@@ -1,19 +1,29 @@
 """Refuses a new plan of a pool or a supervisor that would lose state without permission."""
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from itertools import batched
 from typing import Any, Final
 
-from quorate.core.errors import AgentNotFound, StartFailed, UsageError
+from quorate.core.errors import (
+    AgentNotFound,
+    NotCommitted,
+    NotFound,
+    QuorateError,
+    StartFailed,
+    UsageError,
+)
 from quorate.core.machine.agents.ownership import agent_owner
 from quorate.core.machine.machine import Machine
+from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.write_batch import AGENT_MESSAGES, OPEN_RUNS
 from quorate.core.values.typed.serialize import with_lists
 from quorate.hosts.agents.model.classes import BUILT_IN
 from quorate.hosts.agents.model.durable_message import precedes_stop, waits
 from quorate.hosts.agents.state.keys import NAMESPACE, Keys, scope_of
 from quorate.hosts.api.agent import Agent
+from quorate.hosts.api.agent_service import AgentService
 from quorate.hosts.api.start_plans import START_S, children_of
 lazy from quorate.hosts.runs.rows import agent_and_id, open_run
 
@@ -22,6 +32,9 @@ DISCARD_STATE: Final = "discard_state"
 SLICE_ROWS: Final = 50
 INSPECTED_AGENTS_MAX: Final = 32
 """How many agents are inspected at a time."""
+HOLD_S: Final = 15
+"""How long a child runs no turn between its last check and its stop, if its keeper dies."""
+RELEASE_S: Final = 5.0
 
 
 async def check(
@@ -69,6 +82,48 @@ async def check_replace(
         await _check_resize(keeper, old_plan, new_plan)
 
 
+def may_lose_state(old_plan: Mapping[str, Any], new_plan: Mapping[str, Any]) -> bool:
+    """Return whether a new plan permits deleting the state of the children that it ends."""
+    if "size" not in new_plan:
+        return bool(new_plan.get(DISCARD_STATE))
+    has_same_member = with_lists(old_plan["member"]) == with_lists(new_plan["member"])
+    return has_same_member and bool(new_plan.get(MOVE_KEYS))
+
+
+async def stop_unless_used(keeper: Agent, children: list[str]) -> None:
+    """Stop children that have passed their check, unless a direct call has given one state since.
+
+    They are checked again, and each then runs no turn under its epoch, which its stop compares.
+    Raises `UsageError`, `Unavailable`.
+    """
+    service = _service(keeper)
+    epochs: dict[str, int] = {}
+
+    async def release(name: str) -> None:
+        record = service.group.machine.agent(name)
+        if record is not None and record.epoch == epochs[name] and record.status == "placed":
+            with suppress(QuorateError):  # its host does so after `HOLD_S`
+                await service.restart_in_place(name, record.epoch, "it is not stopped", RELEASE_S)
+
+    try:
+        why = "got it while the new definition was being applied"
+        await _refuse_state(keeper, children, why, held_epochs=epochs)
+        for child in reversed(children):
+            machine = await _current_machine(keeper)
+            for record in filter(None, map(machine.agent, _with_dependants(machine, [child]))):
+                is_held = record.epoch == epochs.get(record.name)
+                if record.begun and not is_held and record.name != keeper.name:
+                    raise NotCommitted(f"agent {record.name!r} has just started or moved: retry")
+            if record := machine.agent(child):
+                try:
+                    await service.stop(child, "replaced", 0, record.epoch, timeout=START_S)
+                except NotFound as error:
+                    raise NotCommitted(f"agent {child!r} has just restarted: retry") from error
+    finally:
+        for names in batched(epochs, INSPECTED_AGENTS_MAX, strict=False):
+            await asyncio.gather(*map(release, names))
+
+
 async def _check_resize(
     keeper: Agent, old_plan: Mapping[str, Any], new_plan: Mapping[str, Any]
 ) -> None:
@@ -91,16 +146,49 @@ def _differ_in_plan(old: list[Any], new: list[Any]) -> bool:
 
 
 async def _refuse_state(
-    keeper: Agent, children: Iterable[str], why: str, *, counts_kept: bool = False
+    keeper: Agent,
+    children: Collection[str],
+    why: str,
+    *,
+    counts_kept: bool = False,
+    held_epochs: dict[str, int] | None = None,
 ) -> None:
-    """Raise `UsageError` if a child, or an agent that would stop with it, has state or work."""
+    """Raise `UsageError` if a child, or an agent that would stop with it, has state or work.
+
+    With `held_epochs`, each agent is held after its inspection, and its epoch is added there.
+    """
+    service = _service(keeper)
+
+    async def inspect(record: AgentRecord) -> dict[str, Any]:
+        name = record.name
+        if held_epochs is None:
+            return await service.inspect(START_S, name, 1)
+        held_epochs[name] = record.epoch
+        # A stop compares only the child's epoch, so the holds of its dependants end later.
+        found = await service.inspect(START_S, name, 1, HOLD_S * (1 if name in children else 2))
+        held_epochs[name] = found["epoch"]
+        return found
+
+    async def loss_of(name: str) -> str:
+        record = service.group.machine.agent(name)
+        if record is None or name == keeper.name:
+            return ""
+        if record.kind != BUILT_IN:
+            return await _loss_of(keeper, record, inspect, counts_kept)
+        if held_epochs is not None and record.begun:  # so that it starts no child
+            with suppress(AgentNotFound, StartFailed):
+                await inspect(record)
+        return ""
+
     machine = await _current_machine(keeper)
     pending = _with_dependants(machine, children)
     checked: set[str] = set()
     while pending:
         for names in batched(pending, INSPECTED_AGENTS_MAX, strict=False):
-            losses = await asyncio.gather(*(_loss_of(keeper, n, counts_kept) for n in names))
+            losses = await asyncio.gather(*map(loss_of, names), return_exceptions=True)
             for name, loss in zip(names, losses, strict=True):
+                if isinstance(loss, BaseException):  # only now, when no hold is on its way
+                    raise loss
                 if loss:
                     raise UsageError(
                         f"{keeper.name!r} was not changed: agent {name!r} has {loss}, and {why}"
@@ -110,9 +198,12 @@ async def _refuse_state(
         pending = [name for name in _with_dependants(machine, checked) if name not in checked]
 
 
+def _service(keeper: Agent) -> AgentService:
+    return keeper.agents._service  # pyright: ignore[reportPrivateUsage]
+
+
 async def _current_machine(keeper: Agent) -> Machine:
-    group = keeper._activation.group  # pyright: ignore[reportPrivateUsage]
-    return await group.read_point("linearizable", START_S)
+    return await _service(keeper).group.read_point("linearizable", START_S)
 
 
 def _with_dependants(machine: Machine, names: Iterable[str]) -> list[str]:
@@ -134,17 +225,20 @@ def _with_dependants(machine: Machine, names: Iterable[str]) -> list[str]:
     return stopped
 
 
-async def _loss_of(keeper: Agent, name: str, counts_kept: bool) -> str:
+async def _loss_of(
+    keeper: Agent,
+    record: AgentRecord,
+    inspect: Callable[[AgentRecord], Awaitable[dict[str, Any]]],
+    counts_kept: bool,
+) -> str:
     """Return what a stop of this agent would lose, or ""."""
-    record = keeper._activation.group.machine.agent(name)  # pyright: ignore[reportPrivateUsage]
-    if record is None or record.kind == BUILT_IN:
-        return ""
-    known = keeper.agents._classes.get(record.kind)  # pyright: ignore[reportPrivateUsage]
+    name = record.name
+    known = _service(keeper).classes.get(record.kind)
     is_kept = known is not None and known.cls.keep_state
     has_state = False
     try:
         if record.begun:  # the turn of `inspect` follows the calls that were admitted
-            found = await keeper.agents.inspect(name, limit=1, timeout=START_S)
+            found = await inspect(record)
             has_state = found["keys"] or found["more"] or found["statistics"]["local_bytes"]
             is_kept = is_kept or "keep_state" in found
     except AgentNotFound:

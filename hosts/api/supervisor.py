@@ -190,6 +190,9 @@ class Keeper(Agent):
         if ("size" in plan) != ("size" in self._rules):
             why = "a pool and a supervisor replace each other"
             await plan_changes.check_replace(self, self._rules, plan, why)
+            if self._group.machine.command_version >= CALL_RULES_VERSION:  # 0.5.0 holds no agent
+                await plan_changes.stop_unless_used(self, list(filter(self._mine, self._plan())))
+                await self.stop("replaced")  # or it would start them again
             return False
         if plan == self._rules:
             return True
@@ -235,9 +238,12 @@ class Keeper(Agent):
         new = children_of(self.name, plan)
         for name in nested:
             await self.agents.get(name).options(timeout=START_S).redefine(new[name][1]["args"])
-        for name in reversed(ended):
-            if self._mine(name) is not None:
+        running = list(filter(self._mine, ended))
+        if plan_changes.may_lose_state(self._rules, plan):
+            for name in reversed(running):
                 await self.agents.stop(name, "replaced", timeout=START_S)
+        elif running:
+            await plan_changes.stop_unless_used(self, running)
         for key in ("lives", IN_PLACE):
             stored: dict[str, Any] = await self.state.get(key, default={})
             await self.state.put(key, {name: stored[name] for name in stored if name not in ended})

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager, suppress
+from contextvars import Context
 
 import pytest
 
@@ -9,6 +10,7 @@ import quorate
 from quorate import Child, Pool, Supervisor, UsageError
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import Unsupported
+from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine import commands
 from quorate.core.values import codec
 from quorate.hosts.agents.state import pool_size
@@ -250,6 +252,50 @@ async def test_no_write_slips_past_the_state_check_of_a_resize():
         await asyncio.gather(busy, resize)
 
 
+DROPS = {
+    "shrunk pool": (Pool(Worker, size=2), Pool(Worker, size=1), "s/1"),
+    "dropped child": (Supervisor({"0": Worker, "1": Worker}), Supervisor({"a": Ledger}), "s/1"),
+    "owned agent": (Supervisor({"0": Worker, "1": Worker}), Supervisor({"a": Ledger}), "helper"),
+    "other type": (Pool(Worker, size=2), Supervisor({"a": Ledger}), "s/1"),
+}
+
+
+@pytest.mark.heavy_combinations
+@pytest.mark.parametrize("moment", ["during the check", "before the stop", "before a late stop"])
+@pytest.mark.parametrize("drop", DROPS)
+async def test_a_direct_write_is_refused_or_survives_a_new_definition(drop, moment):
+    old_plan, new_plan, name = DROPS[drop]
+
+    async def write():
+        with suppress(quorate.AgentNotFound):
+            totals.append(await agents.get(name).options(timeout=50).add(5))
+
+    async def write_before_stop(*args, **options):
+        patch.undo()
+        writes.append(Context().run(asyncio.ensure_future, write()))
+        await pause(1 if moment == "before the stop" else 25)
+        return await stop(*args, **options)
+
+    totals, writes, stop = [], [], Bindings.stop
+    async with started(old_plan, 3) as (_, agents, _):
+        await agents.start(Ledger, "helper", owner="s/1")
+        with pytest.MonkeyPatch.context() as patch:
+            if moment != "during the check":
+                patch.setattr(Bindings, "stop", write_before_stop)
+            busy = asyncio.ensure_future(agents.get("s/0").idle(2))
+            change = asyncio.ensure_future(redefine(agents, new_plan))
+            await pause(1)
+            if moment == "during the check":
+                await write()
+            _, outcome = await asyncio.gather(busy, change, return_exceptions=True)
+            await asyncio.gather(*writes)
+        assert bool(totals) == (moment != "before the stop")
+        assert isinstance(outcome, quorate.QuorateError) == bool(totals)
+        if totals:
+            assert agents.look(name) and await agents.get(name).add() == 5
+            assert await agents.get(Worker, "s/0").who() == "s/0"
+
+
 async def test_a_refused_resize_only_delays_the_calls():
     async with started(Pool(Worker, size=2)) as (_, agents, pool):
         caller = await agents.start(Worker, "caller")
@@ -458,6 +504,11 @@ async def nothing(*_):
             {},
         ),
         (
+            (plan_changes, "may_lose_state", lambda *_: True),
+            test_a_direct_write_is_refused_or_survives_a_new_definition,
+            {"drop": "dropped child", "moment": "before the stop"},
+        ),
+        (
             (pools._StrictRoute, "_is_strict", False),
             test_a_key_has_one_member_under_load_and_while_that_member_is_down,
             {},
@@ -469,6 +520,7 @@ async def nothing(*_):
         "state is overlooked",
         "a stale size",
         "calls race",
+        "direct writes race",
         "keys spill",
     ],
 )
