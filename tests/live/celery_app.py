@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from celery import Celery, chord
+from celery.worker.control import control_command
 
 import quorate.celery
 from quorate.hosts.adapters.celery import client_connection
@@ -108,6 +109,11 @@ def make_app(url: str, folder: Path) -> Celery:
         until = time.monotonic() + 300
         while not (folder / gate).exists() and time.monotonic() < until:
             time.sleep(0.05)
+
+    @control_command()
+    def break_connection(state: Any) -> None:
+        """Make the worker close its channel and connect again, as after an outage."""
+        state.consumer.connection.transport.inbox.put(quorate.NoQuorum("the timeout has passed"))
 
     return app
 

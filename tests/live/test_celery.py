@@ -508,6 +508,34 @@ def test_a_warm_shutdown_leaves_no_dead_letter_of_an_early_task(site: Site) -> N
     assert site.figures("warm")["failures_total"] == site.figures("warm")["failed"] == 0
 
 
+@pytest.mark.heavy_if(lambda pool: pool == "threads")
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+def test_an_early_task_outlasts_the_channel_of_its_worker(site: Site, pool: str) -> None:
+    name = f"reconnect-{pool}"
+    jobs = site.cluster.queue(f"shop.{name}")
+    log = site.folder / f"{name}.log"
+    for n in range(4):
+        site.task("hold_early", f"{name}.{n}", f"{name}.end", queue=name).delay()
+
+    def running_tokens() -> set[Any]:
+        return {(job.id, job.token) for job in jobs.list(status="running")}
+
+    with site.worker(name, pool, "--without-mingle", "--loglevel=INFO"):
+        until(lambda: sum(site.runs(f"{name}.{n}") for n in range(4)) == 2)
+        started = {row.key.partition("*")[2]: row.value for row in start_rows(site, jobs.name)}
+        site.app.control.broadcast("break_connection", destination=[f"{name}@test"])
+        until(lambda: log.read_text().count("Connected to") == 2)
+        assert len(started) == 2 and running_tokens() >= started.items()
+        (site.folder / f"{name}.end").touch()
+        until(lambda: not site.figures(name)["depth"])
+    assert [site.runs(f"{name}.{n}") for n in range(4)] == [1] * 4
+    assert site.figures(name)["failures_total"] == site.figures(name)["failed"] == 0
+
+
+def start_rows(site: Site, queue: str) -> list[Any]:
+    return list(site.cluster.kv.namespace("shop").range(f"started/{queue}*"))
+
+
 def test_each_task_runs_once_when_the_leader_is_killed(site: Site, three_hosts: ThreeHosts) -> None:
     def send(numbers: range) -> list[Any]:
         return [site.task("mark", f"m{n}", queue=list(POOLS)[n % 3]).delay() for n in numbers]

@@ -1,14 +1,15 @@
 """Receives messages on the link's event loop, and hands them to Celery's thread.
 
 Invariant: a job is completed only by an acknowledgement or a final rejection. Until then
-`Queue.work` renews its lease, and a consumer that closes hands it back.
+`Queue.work` renews its lease, and a consumer that closes hands it back unless its task is still
+in the pool.
 """
 
 import asyncio
 import selectors
 import socket
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -161,13 +162,21 @@ class JobConsumer:
                 task.cancel()
         self._is_cancelled = True
 
-    def close(self) -> set[asyncio.Task[None]]:
-        """Hand back all jobs. Return the tasks that end when the cluster has confirmed that."""
-        self._link.on_exit.discard(self.close)
+    def close(self, kept: Collection[asyncio.Future[Verdict]] = ()) -> set[asyncio.Task[None]]:
+        """Hand back all jobs but the `kept` ones, which wait for their verdict or for the exit.
+
+        Returns:
+            If none is kept, the tasks that end when the cluster has confirmed that.
+        """
         self.cancel()
-        for verdict in self._held:
+        for verdict in self._held.difference(kept):
             decide(verdict, "release")
-        return set(self._workers)
+        if self._held.isdisjoint(kept):
+            self._link.on_exit.discard(self.close)
+            return set(self._workers)
+        ended = asyncio.gather(*self._workers, return_exceptions=True)
+        ended.add_done_callback(lambda _: self._link.on_exit.discard(self.close))
+        return set()
 
 
 class Subscription:

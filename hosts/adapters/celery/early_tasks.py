@@ -8,6 +8,7 @@ instead. `start_marks.py` tells a later holder of the job that the task must not
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
@@ -18,7 +19,7 @@ from celery.exceptions import Ignore, WorkerLostError
 from quorate import JobLost
 from quorate.hosts.adapters.celery.client_connection import Address, log
 from quorate.hosts.adapters.celery.consumers import Verdict
-from quorate.hosts.adapters.celery.private_api import PoolCall, was_cancelled
+from quorate.hosts.adapters.celery.private_api import PoolCall, flush_unsent, was_cancelled
 from quorate.hosts.adapters.celery.start_marks import DIED, mark_started
 from quorate.hosts.adapters.celery.transport import Channel
 
@@ -27,13 +28,25 @@ class NotStarted(Ignore):
     """The job is no longer this worker's. Celery leaves no state and sends no signal for it."""
 
 
+@dataclass(eq=False)
+class _SubmittedTask:
+    """A task that was passed to the pool."""
+
+    request: Any
+    messages: list[Any] = field(default_factory=list)
+    """The message of `request`, and any later deliveries of its job."""
+    result: Any = None
+    """The pool's handle for it."""
+
+
 class EarlyTasks:
     """Those tasks in the pool of one worker."""
 
-    def __init__(self) -> None:
+    def __init__(self, pool: Any) -> None:
+        self._pool = pool
         self._lock = threading.Lock()
-        self._messages: dict[tuple[str, str], list[Any]] = {}
-        """By queue and job ID: the message in the pool, and any later deliveries of its job."""
+        self._tasks: dict[tuple[str, str], _SubmittedTask] = {}
+        """By queue and job ID."""
 
     def submit(self, call: PoolCall) -> Any:
         """Pass a task to the pool, in the worker's main process."""
@@ -42,21 +55,32 @@ class EarlyTasks:
         if request.task.acks_late or not (isinstance(message.channel, Channel) and message.job):
             return call.submit()
         request.acknowledged = True
+        # Another worker would take the job's start record for the death of this one.
+        message.channel.hold_until_decided(message.delivery_tag, lambda: self._pool.active)
         with self._lock:
-            messages = self._messages.setdefault(message.job[:2], [])
-            messages.append(message)
-            is_repeated = len(messages) > 1
-        if is_repeated:  # the job has expired in an outage, but its task is still here
+            task = self._tasks.setdefault(message.job[:2], _SubmittedTask(request))
+            task.messages.append(message)
+        if task.request is not request:  # the job has expired in an outage, but its task is here
             return call.drop()
         guard = partial(_run_once, message.channel.address, message.job)
-        return call.submit(guard, partial(self._on_ended, request, messages))
+        task.result = call.submit(guard, partial(self._on_ended, task))
+        return task.result
 
-    def _on_ended(self, request: Any, messages: list[Any], error: BaseException | None) -> None:
-        verdict = _verdict(request, error)
+    def flush(self, flush: Callable[[], None]) -> None:
+        """Flush the pool, as a worker does when it reconnects, and hand back what that drops."""
         with self._lock:
-            if self._messages.get(request.message.job[:2]) is messages:
-                del self._messages[request.message.job[:2]]
-        for message in messages:
+            tasks = list(self._tasks.values())
+        dropped = flush_unsent(flush, [task.result for task in tasks])
+        for task in tasks:
+            if task.result in dropped:
+                self._on_ended(task, NotStarted())
+
+    def _on_ended(self, task: _SubmittedTask, error: BaseException | None) -> None:
+        verdict = _verdict(task.request, error)
+        with self._lock:
+            if self._tasks.get(task.request.message.job[:2]) is task:
+                del self._tasks[task.request.message.job[:2]]
+        for message in task.messages:
             message.channel.decide(message.delivery_tag, verdict)
 
 

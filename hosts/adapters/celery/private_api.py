@@ -3,9 +3,10 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
+from billiard.pool import ApplyResult
 from celery.backends.base import KeyValueStoreBackend
 from celery.utils import functional
 
@@ -73,14 +74,40 @@ def _then(callback: Callable[..., Any], on_ended: Callable[..., None], *args: An
             on_ended(error.exc if isinstance(error, ExceptionWithTraceback) else error)
 
 
-def guard_pool(pool: Any, make_submit: Callable[[], Callable[[PoolCall], Any]]) -> None:
-    """Let a function decide how each task enters a pool. No public hook can do that."""
+class PoolGuard(Protocol):
+    """Replaces two methods of a pool."""
+
+    def submit(self, call: PoolCall) -> Any: ...
+    def flush(self, flush: Callable[[], None]) -> None: ...
+
+
+def guard_pool(pool: Any, make_guard: Callable[[Any], PoolGuard]) -> None:
+    """Let a guard decide how each task enters and leaves a pool. No public hook can do that."""
     if not hasattr(pool, "unguarded_apply"):
         apply = pool.unguarded_apply = pool.on_apply
-        submit = make_submit()
-        pool.on_apply = lambda trace, *args, **options: submit(
+        guard = make_guard(pool)
+        pool.on_apply = lambda trace, *args, **options: guard.submit(
             PoolCall(apply, trace, args, options)
         )
+        pool.flush = pool.flush and partial(guard.flush, pool.flush)
+
+
+def flush_unsent(flush: Callable[[], None], results: list[Any]) -> list[Any]:
+    """Flush a pool, and return the `results` of `PoolCall.submit` whose tasks it has dropped.
+
+    A prefork pool drops each task whose start it has not heard of, and never reports its end. So a
+    task that was sent to a child process passes for started during the flush.
+    """
+    pending = [one for one in results if isinstance(one, ApplyResult) and not one.ready()]
+    sent = [one for one in pending if getattr(one, "_write_to", None) and not one._accepted]
+    for result in sent:
+        result._accepted = True
+    try:
+        flush()
+    finally:
+        for result in sent:
+            result._accepted = False
+    return [one for one in pending if not one.ready() and one._job not in one._cache]
 
 
 def was_cancelled(request: Any) -> bool:

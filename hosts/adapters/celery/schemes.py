@@ -49,7 +49,7 @@ def _on_task_received(sender: Any, request: Any, **_: Any) -> None:
     has_handlers = (kind.on_success, kind.after_return) != (Task.on_success, Task.after_return)
     ends_with_result = not (request.ignore_result or request.chord or has_handlers)
     if not task.acks_late:
-        guard_pool(sender.pool, lambda: EarlyTasks().submit)
+        guard_pool(sender.pool, EarlyTasks)
     elif ends_with_result and isinstance(task.backend, Backend):
         from celery.worker.state import successful_requests  # only workers need this module
 

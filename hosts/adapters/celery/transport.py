@@ -109,6 +109,8 @@ class Channel(virtual.Channel):
         self._unacknowledged: dict[str, asyncio.Future[Verdict]] = {}
         self._finishing: dict[str, Callable[[], bool]] = {}
         """By tag, for tasks whose result also finishes their job: whether they have succeeded."""
+        self._outlasting: dict[str, Callable[[], bool]] = {}
+        """By tag, for tasks that can outlast this channel: whether their pool is still running."""
         self._declared: dict[str, tuple[bool, bool]] = {}
         """For each queue, whether it ends with its consumer, and whether it is durable."""
 
@@ -363,6 +365,10 @@ class Channel(virtual.Channel):
             message.properties[JOB_PROPERTY] = message.job[:2]
             self._finishing[message.delivery_tag] = has_succeeded
 
+    def hold_until_decided(self, delivery_tag: str, is_running: Callable[[], bool]) -> None:
+        """Keep a job when this channel closes, if its task's pool is running then."""
+        self._outlasting[delivery_tag] = is_running
+
     @property
     def _batch_size(self) -> int:
         """Half of the prefetched tasks are replaced while the other half run."""
@@ -402,6 +408,7 @@ class Channel(virtual.Channel):
 
     def decide(self, delivery_tag: str, how: Verdict) -> None:
         """Report on a delivery, unless that was done before. Any thread may call it."""
+        self._outlasting.pop(delivery_tag, None)
         has_succeeded = self._finishing.pop(delivery_tag, None)
         can_wait = bool(has_succeeded and how == "finish" and self._has_room() and has_succeeded())
         if (verdict := self._unacknowledged.pop(delivery_tag, None)) is not None:
@@ -417,9 +424,14 @@ class Channel(virtual.Channel):
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
         self.decide(delivery_tag, "fail" if requeue else "finish")
 
+    def _is_outlasting(self, delivery_tag: str) -> bool:
+        is_running = self._outlasting.get(delivery_tag)
+        return is_running is not None and is_running()
+
     def basic_recover(self, requeue: bool = False) -> None:
         for tag in list(self._unacknowledged):
-            self.decide(tag, "release")
+            if not self._is_outlasting(tag):
+                self.decide(tag, "release")
 
     def basic_cancel(self, consumer_tag: str) -> None:
         if consumer := self._subscribed.pop(consumer_tag, None) or self._jobs.get(consumer_tag):
@@ -432,11 +444,16 @@ class Channel(virtual.Channel):
 
         async def hand_back() -> None:
             link.flush()
-            if ending := {task for consumer in consumers for task in consumer.close()}:
+            if ending := {task for consumer in consumers for task in consumer.close(kept)}:
                 await asyncio.wait(ending, timeout=self._address.timeout)
 
         for tag in [*self._subscribed, *self._jobs]:
             self.basic_cancel(tag)
+        kept = {
+            verdict
+            for tag, verdict in self._unacknowledged.copy().items()
+            if self._is_outlasting(tag)
+        }
         self.basic_recover()
         self._jobs.clear()
         if consumers and link.is_ours:
