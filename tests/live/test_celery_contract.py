@@ -16,7 +16,7 @@ from kombu.common import Broadcast
 import quorate.celery
 import quorate.sync
 from quorate.core.machine.jobs import job_rows
-from quorate.hosts.adapters.celery.start_marks import mark_started
+from quorate.hosts.adapters.celery.start_records import record_start
 from quorate.hosts.client.key_watch import KeyWatch
 from tests.certificates import dev_certificates
 from tests.hosts.client.cluster_support import TOKEN
@@ -168,7 +168,7 @@ def test_only_one_delivery_of_a_job_starts_its_task(app, host, has_started):
     queue.put(0)
 
     def start(job):
-        return mark_started(app.backend._address, queue.name, job.id, job.token)
+        return record_start(app.backend._address, queue.name, job.id, job.token)
 
     first = next(iter(queue.take(ttl=WAIT_S)))
     assert not has_started or start(first)

@@ -17,7 +17,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 import quorate
 from quorate.hosts.adapters.celery.client_connection import Link, log
-from quorate.hosts.adapters.celery.start_marks import dead_letter_started, finish_started
+from quorate.hosts.adapters.celery.start_records import dead_letter_started, finish_started
 from quorate.hosts.queues import broker_api  # tidy-ok: a broker needs more than Queue offers
 
 PREFETCH_JOBS_MAX: Final = 1024
@@ -26,7 +26,7 @@ RESIZE_S: Final = 1.0
 REJECTED: Final = "the worker rejected the task, or lost the process that ran it"
 Verdict = Literal["finish", "fail", "release", "ended", "died"]
 """The report on a job. "fail" counts as an attempt, and marks the task as redelivered. "ended" and
-"died" finish or dead-letter a job that has a start mark."""
+"died" finish or dead-letter a job that has a start record."""
 
 
 class Delivery(NamedTuple):

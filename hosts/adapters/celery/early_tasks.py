@@ -2,7 +2,7 @@
 """Runs the tasks without `acks_late` at most once, and reports one whose worker has died.
 
 Celery acknowledges such a task when it starts. This module keeps the job until the task has ended
-instead. `start_marks.py` tells a later holder of the job that the task must not start again.
+instead. `start_records.py` tells a later holder of the job that the task must not start again.
 """
 
 import threading
@@ -20,7 +20,7 @@ from quorate import JobLost
 from quorate.hosts.adapters.celery.client_connection import Address, log
 from quorate.hosts.adapters.celery.consumers import Verdict
 from quorate.hosts.adapters.celery.private_api import PoolCall, flush_unsent, was_cancelled
-from quorate.hosts.adapters.celery.start_marks import DIED, mark_started
+from quorate.hosts.adapters.celery.start_records import DIED, record_start
 from quorate.hosts.adapters.celery.transport import Channel
 
 
@@ -87,7 +87,7 @@ class EarlyTasks:
 def _run_once(address: Address, job: tuple[str, str, int], trace: Callable, *args: Any) -> Any:
     """Run a task in the pool, unless it has started before. Return what Celery's tracer would."""
     try:
-        if not mark_started(address, *job):
+        if not record_start(address, *job):
             raise WorkerLostError(DIED)  # Celery then stores the failure, and calls the errbacks
     except WorkerLostError:
         return 1, ExceptionInfo(), 0.0

@@ -1,7 +1,8 @@
-"""Marks the job of a task without `acks_late` as started, so that the task never runs twice.
+"""Records the start of a task without `acks_late`, so that the task never runs twice.
 
-Invariants: only the holder of a job marks it, before the task starts. A mark is deleted only once
-its job is done, dead-lettered or deleted. A job that is delivered with a mark has lost its worker.
+Invariants: only the holder of a job writes its record, before the task starts. The record is
+deleted only once its job is done, dead-lettered or deleted. A job that is delivered with a record
+has lost its worker.
 """
 
 import math
@@ -21,8 +22,8 @@ def _key(queue: str, id_: str) -> str:
     return f"started/{queue}*{id_}"
 
 
-def mark_started(address: Address, queue: str, id_: str, token: int) -> bool:
-    """Mark a job, from any process of its worker. Return False if an earlier delivery has.
+def record_start(address: Address, queue: str, id_: str, token: int) -> bool:
+    """Record a start, from any process of the worker. Return False if an earlier delivery has.
 
     Raises `JobLost` if the worker no longer holds the job.
     """
@@ -37,27 +38,27 @@ def mark_started(address: Address, queue: str, id_: str, token: int) -> bool:
 
 
 async def finish_started(link: Link, queue: quorate.Queue[Any], job: quorate.Job[Any]) -> None:
-    """Finish a job whose task has ended, and delete its mark."""
+    """Finish a job whose task has ended, and delete its record."""
     key = _key(queue.name, job.id)
     writes = Then(delete(key), finish_job(queue.name, job.id, token=job.token))
-    with suppress(quorate.JobLost, quorate.Unavailable):  # the job's next holder finds the mark
+    with suppress(quorate.JobLost, quorate.Unavailable):  # its next holder finds the record
         try:
             await link.persist(lambda: link.kv.txn(If(), writes))
         except quorate.JobLost:  # it has expired, but may not have been taken again
             with suppress(quorate.JobLost):
                 await link.persist(partial(broker_api.finish_taken, queue, job.id, job.token))
-            await _unmark_if_over(link, queue, job)
+            await _delete_if_over(link, queue, job)
 
 
 async def dead_letter_started(link: Link, queue: quorate.Queue[Any], job: quorate.Job[Any]) -> None:
-    """Dead-letter a job whose task was cut short, and delete its mark so that a retry runs it."""
+    """Dead-letter a job whose task was cut short, and delete its record so that a retry runs it."""
     with suppress(quorate.Unavailable):
         with suppress(quorate.NotFound):
             await link.persist(partial(job.taken_with(job.token).fail, DIED, again=False))
-        await _unmark_if_over(link, queue, job)
+        await _delete_if_over(link, queue, job)
 
 
-async def _unmark_if_over(link: Link, queue: quorate.Queue[Any], job: quorate.Job[Any]) -> None:
+async def _delete_if_over(link: Link, queue: quorate.Queue[Any], job: quorate.Job[Any]) -> None:
     with suppress(quorate.NotFound):  # the job was purged
         if (await link.persist(partial(queue.get, job.id))).status not in ("done", "failed"):
             return
