@@ -177,6 +177,7 @@ def test_only_one_delivery_of_a_job_starts_its_task(app, host, has_started):
     with pytest.raises(quorate.JobLost):
         start(first)
     assert start(second) != has_started
+    assert start(second) != has_started  # as after a reply that was lost
 
 
 def test_one_task_renews_a_chord_and_no_key_outlasts_it(app, host, monkeypatch):

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 
 import quorate
-from quorate import Else, If, Then, delete, finish_job, put
+from quorate import Else, If, Then, delete, finish_job, get, put
 from quorate.hosts.adapters.celery.client_connection import Address, Link, insist, link_to
 from quorate.hosts.queues import broker_api  # tidy-ok: a broker needs more than Queue offers
 
@@ -29,12 +29,11 @@ def record_start(address: Address, queue: str, id_: str, token: int) -> bool:
     """
     link = insist(partial(link_to, address), math.inf)
     key = _key(queue, id_)
-    if insist(partial(link.call, lambda: link.kv.get(key)), math.inf) not in (None, token):
-        return False
     # The branch that does not run makes the transaction depend on the token.
-    parts = If(), Then(put(key, token)), Else(finish_job(queue, id_, token=token))
-    insist(partial(link.call, lambda: link.kv.txn(*parts)), math.inf)
-    return True
+    parts = If(), Then(put(key, token), get(key)), Else(finish_job(queue, id_, token=token))
+    written = insist(partial(link.call, lambda: link.kv.txn(*parts)), math.inf)
+    # A token is the revision of its take, so an earlier delivery's record is older.
+    return written.results[1].created_revision > token
 
 
 async def finish_started(link: Link, queue: quorate.Queue[Any], job: quorate.Job[Any]) -> None:
