@@ -31,7 +31,7 @@ async def test_a_stopped_child_is_started_again_also_on_the_next_host():
         agents = cluster.hosts["a"].agents
         assert await started_by(agents.stop("shop/cache")) == ["cache"]
         await cluster.kill("b")
-        assert await started_by(agents.stop("shop/cache", retry=9), 9) == ["cache"]
+        assert await started_by(agents.stop("shop/cache", retry=9), 6) == ["cache"]
         assert (await agents.get("shop/web").about())[2] == {"port": 80}
         await agents.stop("shop")
         assert agents.count("shop") == 0
