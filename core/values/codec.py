@@ -55,6 +55,8 @@ from quorate.core.values.value_checks import (
 )
 
 WRAP_BYTES_MAX: Final = 2 << 20
+PARTS_MAX: Final = 23
+"""`show_parts` takes apart lists of up to this many items."""
 
 
 class Malformed(UsageError):
@@ -339,11 +341,12 @@ def show_parts(data: bytes, what: str) -> Any:
     try:
         return decode_value(data)
     except Malformed:
-        ends = [1]
-    while ends[-1] < len(data):
+        _, first, count = next(cbor_heads(data), (0, 0, 0))
+    ends = [first]
+    while ends[-1] < len(data) and len(ends) <= min(count, PARTS_MAX):
         ends.append(_end_of_item(data, ends[-1]))
-    if data[:1] != bytes([0x7F + len(ends)]) or ends[-1] != len(data):  # not a short list
-        return show_value(data, what)
+    if not b"\x80" <= data[:1] < b"\xa0" or len(ends) != count + 1 or ends[-1] != len(data):
+        return show_value(data, what)  # it is not a short list
     return [show_value(data[a:b], what) for a, b in pairwise(ends)]
 
 

@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given, settings
 
 from quorate.core.errors import Unreadable, UsageError
-from quorate.core.values import codec
+from quorate.core.values import codec, marks
 from quorate.core.values.typed.serialize import with_lists
 from quorate.core.values.value_checks import VALUE_DEPTH_MAX, check_size
 from tests.amounts import amount
@@ -189,12 +189,13 @@ LATER = b"\xd9\xea\x60\x01"
 @pytest.mark.parametrize(
     "bad", [LATER, b"\x82\x01" + LATER, b"\xa1\x61a" + LATER, b"\xa2\x01\x01\x01\x02"]
 )
-def test_of_a_record_only_the_part_is_lost_that_cannot_be_read(bad: bytes) -> None:
+@pytest.mark.parametrize("mark", [bytes, marks.with_enum_mark])
+def test_of_a_record_only_the_part_is_lost_that_cannot_be_read(bad: bytes, mark) -> None:
     parts = [7, "text", -300, b"x" * 300, 1.5, [1, {"a": 2}], {"k": [None]}, NOON, 1 << 70]
     for place in range(len(parts) + 1):
         data = [codec.encode_value(part) for part in parts]
         data.insert(place, bad)
-        found = codec.show_parts(bytes([0x80 + len(data)]) + b"".join(data), "a part")
+        found = codec.show_parts(mark(codec.list_of(data)), "a part")
         lost = found.pop(place)
         assert found == parts
         assert isinstance(lost, Unreadable)
