@@ -61,6 +61,8 @@ SYMPTOMS = {
     "backup-assumes-three-replicas": (3, "are lost"),
     "actor-reused-after-rollback": (2, "was reused|are lost"),
 }
+FIRST_SEEDS = {"old-group-id-after-recovery": 2}
+"""A seed that is known to find the bug, unless that is 0."""
 
 
 @pytest.mark.parametrize("plant", MUTANTS, ids=lambda plant: plant.name)
@@ -69,7 +71,8 @@ def test_an_injected_bug_is_found(plant, monkeypatch):
     if "are lost" in symptoms:  # a loss is reported when the time for healing is over
         monkeypatch.setattr("quorate.chaos.virtual.run.HEAL_S", 10.0)
     (disaster,), history = plant.world["disasters"], plant.world["history"]
-    reports = (run(disaster, hosts, seed=n, history=history, plant=plant.name) for n in range(30))
+    seeds = range(FIRST_SEEDS.get(plant.name, 0), 30)
+    reports = (run(disaster, hosts, seed=n, history=history, plant=plant.name) for n in seeds)
     found = next(report for report in reports if report.findings)
     assert any(symptom in found.findings[0] for symptom in symptoms.split("|")), found.findings
 

@@ -25,7 +25,7 @@ KNOWN = {
     "S9-retries": (2, "two effects"),
     "no-reserve": (2, "use up the reserve"),
     "deletes-need-space": (1, "a delete was refused"),
-    "S10": (2, "counts entry"),
+    "S10": (10, "counts entry"),
     "S11": (6, "before"),
     "S12": (21, "two leaders"),
     "S13": (0, "cannot read"),

@@ -20,9 +20,9 @@ SEEDS = 300 if os.environ.get("QUORATE_SOAK") else 1
 KNOWN: dict[str, tuple[int, str]] = {
     "request-forgotten-on-moves": (0, "request "),
     "told-before-the-commit": (0, "which received"),
-    "told-and-settled-later": (6, "which received"),
+    "told-and-settled-later": (8, "which received"),
     "told-all-at-once": (0, "which received"),
-    "last-attempt-decides": (62, "failed-but-applied"),
+    "last-attempt-decides": (64, "failed-but-applied"),
 }
 """The seed that finds the bug, and a fragment of the finding."""
 SEEDS_MAX = 60

@@ -27,7 +27,7 @@ PASSED = {
     "stored-tells-passed": ("(stored tell)",),
 }
 OTHER_BUGS = {
-    "a lagging host does not wait": (1, "was passed by message"),
+    "a lagging host does not wait": (14, "was passed by message"),
     "a stored tell passes the link": (3, "was passed by message"),
     "a task passes the outbox": (0, "was passed by message"),
     "on_down passes stored tells": (11, "was passed by on_down"),

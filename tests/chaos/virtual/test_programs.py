@@ -40,14 +40,15 @@ FIRST_SEEDS = {
     "no-steps-in-finally": 320,
     "recorded-deadline-is-over": 30,
     "concurrency-is-a-change": 10,
-    "expired-timeout-not-recorded": 260,
+    "expired-timeout-not-recorded": 320,
     "unloaded-while-waiting-for-event": 30,
     "late-message-lost": 10,
     "continuation-never-starts": 60,
     "named-step-ignored": 330,
     "other-arguments-ignored": 440,
-    "new-ask-id-at-each-replay": 110,
-    "unanswered-put-not-repeated": 320,
+    "new-ask-id-at-each-replay": 150,
+    "unanswered-put-not-repeated": 350,
+    "patch-ignores-started-step": 30,
 }
 """The first seed of a small batch that is known to find the bug, unless that is 0."""
 LATER_MUTANTS = {

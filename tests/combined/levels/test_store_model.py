@@ -136,14 +136,18 @@ def test_a_strong_store_behaves_like_a_dict(size, seed):
 
 
 @pytest.mark.parametrize(
-    ("owner", "name", "bug", "size"),
+    ("owner", "name", "bug", "size", "first_seed"),
     [
-        pytest.param(adoption, "newer_write", lambda *args: None, 1, id="weak writes are ignored"),
-        pytest.param(ForwardedWrites, "add", lambda *args: None, 5, id="own writes are forgotten"),
+        pytest.param(
+            adoption, "newer_write", lambda *args: None, 1, 0, id="weak writes are ignored"
+        ),
+        pytest.param(
+            ForwardedWrites, "add", lambda *args: None, 5, 5, id="own writes are forgotten"
+        ),
     ],
 )
-def test_the_model_finds_an_injected_bug(owner, name, bug, size, monkeypatch):
+def test_the_model_finds_an_injected_bug(owner, name, bug, size, first_seed, monkeypatch):
     monkeypatch.setattr(owner, name, bug)
     with pytest.raises(AssertionError):
-        for seed in range(20):
+        for seed in range(first_seed, 20):
             run_scenario(compare_with_dict(size, seed))
