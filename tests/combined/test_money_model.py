@@ -7,6 +7,7 @@ previous release is an injected bug.
 import asyncio
 import random
 from contextlib import suppress
+from itertools import product
 
 import pytest
 
@@ -244,14 +245,19 @@ async def move_money(size, seed):
     assert total == len(NAMES) * OPENING_CENTS, "the total has changed"
 
 
+SHORT_RUNS = ((1, 0), (1, 1))
+"""The sizes and seeds that find most bugs, in a fraction of the time of three hosts."""
+
+
 @pytest.fixture(autouse=True)
 def small_topics(monkeypatch):
     monkeypatch.setitem(rows.KEPT, "messages_max", 15)
 
 
 @pytest.mark.heavy_if(lambda size: size == 5)
-@pytest.mark.parametrize("seed", SEEDS[: max(1, len(SEEDS) - 2)])
-@pytest.mark.parametrize("size", [1, 3, 5])
+@pytest.mark.parametrize(
+    ("size", "seed"), sorted({*product((1, 3, 5), SEEDS[: max(1, len(SEEDS) - 2)]), *SHORT_RUNS})
+)
 def test_the_total_never_changes(size, seed):
     run_scenario(move_money(size, seed), 1000)
 
@@ -278,5 +284,5 @@ FORMER_DEFAULTS = {
 def test_the_model_finds_a_former_default(bug, monkeypatch):
     monkeypatch.setattr(*FORMER_DEFAULTS[bug])
     with pytest.raises(AssertionError, match="the total has changed"):
-        for seed in range(10):
-            run_scenario(move_money(3, seed), 1000)
+        for size, seed in (*SHORT_RUNS, *product([3], range(10))):
+            run_scenario(move_money(size, seed), 1000)

@@ -3,6 +3,7 @@
 import asyncio
 import random
 from functools import partial
+from itertools import cycle, islice
 
 import pytest
 
@@ -50,11 +51,11 @@ async def problems(host):
     return [problem.text for problem in (await host.health()).problems]
 
 
-async def deploy(old, done, new, *, was_worked=False, **settings):
+async def deploy(old, done, new, *, was_worked=False, size=3, **settings):
     """Return the calls after `done` old stages, the problems, and the calls after a rollback."""
     calls = []
-    async with VirtualCluster.local(3, **settings) as cluster:
-        a, b, c = cluster.hosts.values()
+    async with VirtualCluster.local(size, **settings) as cluster:
+        a, b, c = islice(cycle(cluster.hosts.values()), 3)
         if was_worked:
             workers = work(a, stages(old, calls))
             await pause(1)
@@ -78,6 +79,8 @@ async def deploy(old, done, new, *, was_worked=False, **settings):
     return deployed, reported, calls
 
 
+@pytest.mark.heavy_if(lambda size, new: size == 3 and new != "xabc")
+@pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize(
     ("old", "done", "new", "expected"),
     [
@@ -95,8 +98,8 @@ async def deploy(old, done, new, *, was_worked=False, **settings):
         ("ab", 1, "bb", ["b 7/1"]),
     ],
 )
-def test_a_job_finds_its_stage(old, done, new, expected):
-    assert run(deploy(old, done, new)) == (expected, [], [])
+def test_a_job_finds_its_stage(old, done, new, expected, size):
+    assert run(deploy(old, done, new, size=size)) == (expected, [], [])
 
 
 @pytest.mark.parametrize("new", ["ac", "acb", "a"])
@@ -361,6 +364,7 @@ def test_a_generated_deploy_repeats_and_skips_no_stage(seed):
 )
 def test_the_model_detects_a_bug(owner, name, bug, monkeypatch):
     monkeypatch.setattr(owner, name, bug)
+    first = 8 if name == "missing_stages" else 0  # the first seed in which a job has to wait
     with pytest.raises(AssertionError):
-        for seed in range(30):
+        for seed in range(first, 30):
             run(generated_deploy(seed))
