@@ -67,6 +67,7 @@ def test_work_that_freezes_its_host_is_given_up(kind):
         assert farm.crashed[poison] == 5
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("crashes_max", [3, 8])
 @pytest.mark.parametrize("kind", ["step", "message"])
 def test_the_limit_is_an_option_of_the_class(kind, crashes_max):

@@ -210,6 +210,7 @@ async def working(host):
     await host.queue("jobs").work(handle, ttl=2)
 
 
+@pytest.mark.heavy_if(lambda quorate_cluster: quorate_cluster > 0)
 @pytest.mark.quorate(hosts=3, virtual=True, on_start=working, nemesis="all", per_s=2, seeds=2)
 async def test_workers_finish_all_jobs_under_every_fault(quorate_cluster):
     for job in range(12):

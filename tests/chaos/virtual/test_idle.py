@@ -39,6 +39,7 @@ def test_renewals_share_their_confirmation(injected: bool, monkeypatch: pytest.M
     world.end()
 
 
+@pytest.mark.heavy_if(lambda voters: voters == 5)
 @pytest.mark.parametrize("voters", [1, 3, 5])
 def test_only_voters_confirm_the_leader(voters: int) -> None:
     world, reads, done = started(voters + 1, 1), 200, list[bool]()

@@ -48,6 +48,7 @@ async def test_one_id_is_one_write_on_all_hosts(cluster: VirtualCluster, /) -> N
     assert await names[1].register("n", 1, request_id="r-1") == bound, "and not NameTaken"
 
 
+@pytest.mark.heavy_if(lambda seed: seed > 0)
 @pytest.mark.parametrize("seed", range(3))
 def test_a_request_that_is_retried_until_answered_happens_once(seed: int) -> None:
     cluster = VirtualCluster(3, dict(FAST), seed=seed, nemesis="kills,cuts", per_s=1.0)

@@ -53,6 +53,7 @@ def test_the_write_is_lost_if_the_setting_is_ignored(monkeypatch):
         assert hosts.call("c", lambda host: host.kv.get("balance")) == 100
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [1, 3, 5])
 def test_a_cluster_works_if_the_setting_stays_on_every_host(count):
     with Hosts(count, restored=True) as hosts:

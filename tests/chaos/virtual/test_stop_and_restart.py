@@ -19,6 +19,7 @@ async def stop_and_restart(count, down_s):
         return await host.kv.get("key")
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [1, 3, 5])
 @pytest.mark.parametrize("down_s", [0, 3])
 def test_a_stopped_host_rejoins(count, down_s):

@@ -355,6 +355,7 @@ async def test_a_busy_application_gets_an_error_instead_of_an_endless_skip(monke
             await skip_time(cluster, DAY)
 
 
+@pytest.mark.heavy_if(lambda quorate_cluster: quorate_cluster > 0)
 @pytest.mark.quorate(hosts=3, agents=[Alarm], virtual=True, nemesis="kills,cuts", seeds=2)
 def test_a_skip_suspends_the_faults_and_the_time_limit(quorate_cluster):
     async def scenario():

@@ -22,6 +22,7 @@ class Cart(quorate.Agent):
         return total
 
 
+@pytest.mark.heavy_if(lambda quorate_cluster: quorate_cluster > 0)
 @pytest.mark.quorate(hosts=3, agents=[Cart], virtual=True, nemesis="kills,cuts", seeds=2)
 def test_a_minute_under_kills_and_cuts_loses_no_apple(quorate_cluster):
     async def scenario():

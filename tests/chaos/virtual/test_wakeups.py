@@ -33,6 +33,7 @@ async def settled_store(cluster):
     return stores[0]
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("is_repeated", [False, True])
 @pytest.mark.parametrize("message", ["ack", "hello"])
 async def test_a_write_returns_when_a_peer_confirms_it(is_repeated, message, monkeypatch):

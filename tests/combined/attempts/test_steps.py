@@ -181,6 +181,7 @@ async def has_its_task_cancelled_during_the_commit():
     asyncio.get_running_loop().call_soon(asyncio.current_task().cancel)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("hosts", [1, 3])
 @pytest.mark.parametrize(
     "ending",

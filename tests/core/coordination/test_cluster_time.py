@@ -78,6 +78,7 @@ async def restart_all(cluster, down_s, jumps=(), only=None):
     await cluster.ready()
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [3, 5])
 async def test_time_keeps_its_pace_through_frequent_leader_changes(cluster, /, count):
     await cluster.hosts["a"].kv.put("k", 1, ttl=4)
@@ -94,6 +95,7 @@ async def test_time_keeps_its_pace_through_frequent_leader_changes(cluster, /, c
     assert true_ms(cluster) - began > 3950
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [1, 2, 3, 5])
 async def test_a_downtime_counts_when_the_wall_clocks_agree(cluster, /, count):
     await cluster.hosts["a"].kv.put("short", 1, ttl=20)

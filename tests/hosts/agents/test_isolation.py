@@ -66,6 +66,7 @@ async def longest_wait(loop: asyncio.AbstractEventLoop, until: asyncio.Future[An
     return worst
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("method", ["step", "keep", "look"])
 @pytest.mark.parametrize("agents", [1, 20])
 async def test_others_wait_for_one_turn_and_not_for_a_mailbox(

@@ -44,6 +44,7 @@ async def run_tenants(hosts):
     return most, starts
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 def test_keys_take_turns_within_their_limit(hosts):
     most, starts = run_scenario(run_tenants(hosts))

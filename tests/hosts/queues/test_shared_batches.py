@@ -107,6 +107,7 @@ async def shares_after(rounds, *, jobs=8, hosts=4, idle_s=0.05, is_one_call=Fals
 STREAM = [[0] * 8] * 5
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [3, 5])
 async def test_concurrent_puts_in_a_stream_of_quick_jobs_fill_one_process(hosts):
     assert await shares_after([[1], *STREAM], hosts=hosts) == [8]

@@ -45,6 +45,7 @@ async def refused_on(hosts):
         assert await host.runs.list() == []
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 def test_every_way_of_starting_a_run_is_refused(hosts):
     run_scenario(refused_on(hosts))

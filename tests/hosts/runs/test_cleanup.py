@@ -75,6 +75,7 @@ def test_a_deletion_without_comparisons_is_noticed(monkeypatch):
         run_scenario(retry_while_it_is_deleted(monkeypatch))
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts > 1)
 @pytest.mark.parametrize("hosts", [1, 3])
 async def test_the_runs_of_a_dead_agent_fail_in_time_among_many_others(monkeypatch, hosts):
     monkeypatch.setattr(retention, "REVIEW_ROWS", 5)

@@ -222,6 +222,7 @@ async def sibling_goes_on(fails):
         raise error
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("fails", [charge, check])
 @pytest.mark.parametrize(
     "body", [earlier_failure, inside_a_handler, undone, only_waits, awaited_later, sibling_goes_on]

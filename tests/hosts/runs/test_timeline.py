@@ -26,6 +26,7 @@ def took(entry):
     return pytest.approx(entry["ended"] - entry["started"], abs=0.08)
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 async def test_the_timeline_of_a_failed_run_has_its_arguments_steps_and_error(hosts):
     async with VirtualCluster.local(hosts, **FAST) as cluster:

@@ -234,6 +234,7 @@ async def test_an_ask_that_runs_out_of_time_gets_a_usage_error():
             assert await stock.notes() == []
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 async def test_a_mistake_fails_at_once(hosts):
     async with running(Old, hosts=hosts) as cluster:
@@ -359,6 +360,7 @@ async def keeps_order(*, is_pinned, is_stored):
         assert await notes(a) == ["first", "new", "last"]
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("is_stored", [False, True])
 @pytest.mark.parametrize("is_pinned", [False, True])
 def test_later_messages_stay_behind(is_pinned, is_stored):

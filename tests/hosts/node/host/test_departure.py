@@ -377,6 +377,7 @@ async def test_no_call_fails_if_its_host_has_not_learned_of_the_moves():
             await cluster.stop_host(follower)
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize("size", [3, 5])
 @pytest.mark.runner(run=run)
 async def test_a_leader_has_a_successor_before_it_closes_its_links(size):

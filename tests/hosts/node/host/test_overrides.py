@@ -48,6 +48,7 @@ async def test_a_restarted_host_never_publishes_overridden_settings(
     assert host_overrides.read(host.runtime.group, "a") == {}
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [3, 5])
 @pytest.mark.runner(run=on_cluster, forward=["count"])
 async def test_a_host_can_be_drained_while_it_is_down(cluster, /, count):

@@ -39,6 +39,7 @@ async def watch_return(size):
         return moments
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize("size", [3, 5])
 def test_a_host_is_ready_once_it_has_what_it_missed(size):
     assert run(watch_return(size)) == {(False, False), (True, True)}

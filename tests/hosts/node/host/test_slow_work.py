@@ -124,6 +124,7 @@ async def test_the_job_of_a_dead_worker_expires_while_all_disks_are_slow():
         assert leader.runtime.group.machine.jobs.get("mail", queued.id)[0].deaths == 1
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("joins_after_fault", [False, True])
 @pytest.mark.parametrize(("fault", "dead_letters"), [("stall", 0), ("freeze", 1)])
 async def test_a_consumer_group_counts_a_freeze_but_not_a_stall(

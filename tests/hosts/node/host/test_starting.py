@@ -102,6 +102,7 @@ async def failures_after_a_restart(count: int) -> dict[str, BaseException]:
     return {name: result for name, result in outcomes if isinstance(result, BaseException)}
 
 
+@pytest.mark.heavy_if(lambda count: count == 5)
 @pytest.mark.parametrize("count", [3, 5])
 async def test_no_call_fails_on_a_host_that_has_just_started(count: int) -> None:
     assert await failures_after_a_restart(count) == {}
