@@ -61,7 +61,7 @@ SYMPTOMS = {
     "backup-assumes-three-replicas": (3, "are lost"),
     "actor-reused-after-rollback": (2, "was reused|are lost"),
 }
-FIRST_SEEDS = {"old-group-id-after-recovery": 2}
+FIRST_SEEDS = {"old-group-id-after-recovery": 2, "backup-assumes-three-replicas": 1}
 """A seed that is known to find the bug, unless that is 0."""
 
 

@@ -29,8 +29,14 @@ WORDS = {
 
 FIRST_SEEDS = {
     "job-acknowledged-unsure": 2,
-    "take-never-runs-out": 3,
-    "jobs-acknowledged-unsure": 6,
+    "take-never-runs-out": 4,
+    "jobs-acknowledged-unsure": 7,
+    "job-unfenced": 5,
+    "job-id-forgotten": 2,
+    "job-key-limit-exceeded": 2,
+    "job-overtakes-retry": 2,
+    "job-deadline-dropped": 2,
+    "job-leaves-before-commit": 2,
 }
 """Where the search for a bug starts, to save time."""
 

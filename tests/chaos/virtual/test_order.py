@@ -30,7 +30,7 @@ OTHER_BUGS = {
     "a lagging host does not wait": (14, "was passed by message"),
     "a stored tell passes the link": (3, "was passed by message"),
     "a task passes the outbox": (0, "was passed by message"),
-    "on_down passes stored tells": (11, "was passed by on_down"),
+    "on_down passes stored tells": (14, "was passed by on_down"),
     "a replaced instance sends": (0, "a replaced instance had sent it"),
 }
 """Name -> a seed that has found the bug, and a part of the finding."""

@@ -31,7 +31,7 @@ FIRST_SEEDS = {
     "last-step-forgotten": 10,
     "results-as-asked": 10,
     "cancelled-receive-takes-message": 90,
-    "undo-only-seen-results": 190,
+    "undo-only-seen-results": 210,
     "undo-oldest-first": 10,
     "same-key-after-undo": 10,
     "child-outlives-parent": 40,

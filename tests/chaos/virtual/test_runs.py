@@ -31,7 +31,7 @@ KNOWN = {
     "last-step-forgotten": "again although its result was stored",
 }
 """A fragment of the finding."""
-FIRST_SEEDS = {"step-begun-unsure": 6}
+FIRST_SEEDS = {"step-begun-unsure": 6, "steps-forgotten": 2, "last-step-forgotten": 2}
 """A seed that is known to find the bug, unless that is 0."""
 SEEDS_MAX = 60
 
