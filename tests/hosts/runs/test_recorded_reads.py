@@ -18,9 +18,13 @@ from tests.async_tests import run_test
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import run_scenario
 
-pytestmark = [pytest.mark.slow, pytest.mark.runner(run=run_scenario, timeout_s=2000)]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.usefixtures("quick_unloading"),
+    pytest.mark.runner(run=run_scenario, timeout_s=2000),
+]
 
-UNLOADED_S = 90
+UNLOADED_S = 12
 """A run that has waited this long is replayed."""
 CODE = {}
 SEEN = []
