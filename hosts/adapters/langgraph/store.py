@@ -24,7 +24,7 @@ from langgraph.store.base import (
 import quorate
 import quorate.sync
 from quorate import CompareFailed, If, NotCommitted, Record, Then, UsageError, created, put
-from quorate.core.values.typed.serialize import with_lists
+from quorate.core.values.typed.serialize import with_lists  # tidy-ok: a pure helper for filters
 from quorate.hosts.adapters.kv_helpers import check_ttl
 from quorate.hosts.adapters.langgraph.kv_port import KvPort, segment
 
