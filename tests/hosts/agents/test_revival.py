@@ -12,7 +12,7 @@ from quorate.core.machine import commands
 from quorate.hosts.agents.health import revival
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from tests.async_tests import run_test
-from tests.hosts.runs.hosts import one_on_b, pause
+from tests.hosts.runs.hosts import one_on_b, pause, skip
 
 pytestmark = pytest.mark.slow
 
@@ -101,10 +101,10 @@ async def test_pending_work_restarts_a_failed_agent(work, loses_host):
         elif work != "reminder":
             await sender.send(work)
         Database.connects = 0
-        await pause(50)
+        await skip(cluster, 50)
         assert 2 <= Database.connects <= 5, "one attempt follows each pause, which doubles"
         Database.error = None
-        await pause(70)
+        await skip(cluster, 70)
         assert (Database.handled, host.agents.dead_letters()) == ([work], [])
 
 
@@ -113,9 +113,9 @@ async def test_an_eager_agent_restarts_without_any_work(monkeypatch):
     async with one_on_b(Account) as (cluster, _):
         Database.error = ConnectionError("down")
         await cluster.kill("b")
-        await pause(40)
+        await skip(cluster, 40)
         Database.error = None
-        await pause(70)
+        await skip(cluster, 70)
         assert cluster.hosts["a"].agents.look("one").status == "placed"
 
 
@@ -128,7 +128,7 @@ async def test_an_agent_stays_failed_without_due_work_or_in_quarantine(error, af
         await account.wake(after_s)
         await fail(account, error)
         Database.error = None
-        await pause(70)
+        await skip(cluster, 70)
         assert cluster.hosts["a"].agents.look("one").status == "failed"
         assert Database.handled == []
 
@@ -139,9 +139,9 @@ async def test_pending_work_leaves_a_supervised_agent_to_its_supervisor_first(mo
         await account.wake(20)
         await fail(account)
         Database.error = None
-        await pause(40)
+        await skip(cluster, 40)
         assert cluster.hosts["a"].agents.look("one").status == "failed"
-        await pause(40)
+        await skip(cluster, 40)
         assert len(Database.handled) == 1
 
 

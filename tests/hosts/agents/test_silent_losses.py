@@ -13,7 +13,7 @@ from quorate.hosts.agents.model import failed_agents
 from quorate.hosts.agents.model.turn import Turn
 from quorate.hosts.runs.rows import RunRow
 from tests.async_tests import run_test
-from tests.hosts.runs.hosts import one_on_b, pause
+from tests.hosts.runs.hosts import one_on_b, pause, skip
 
 pytestmark = pytest.mark.slow
 
@@ -194,7 +194,8 @@ async def test_a_run_whose_agent_has_stopped_names_its_steps(is_replaced):
 
 
 @pytest.mark.runner(run=run_for_hours)
-async def test_the_request_id_of_a_dead_letter_outlasts_its_hour():
+async def test_the_request_id_of_a_dead_letter_outlasts_its_hour(monkeypatch):
+    monkeypatch.setattr("quorate.hosts.agents.state.cleanup.SWEEP_S", 5)
     async with VirtualCluster.local(1) as cluster:
         account = await cluster.hosts["a"].agents.start(Account, "one")
 
@@ -207,12 +208,15 @@ async def test_the_request_id_of_a_dead_letter_outlasts_its_hour():
         worker = asyncio.create_task(queue.work(refund))
         job = await queue.put(100)
         await asyncio.gather(job, return_exceptions=True)
-        await pause(4600)
+        await account.options(request_id="ordinary").add(1)
+        await skip(cluster, 4580)
+        await pause(20)  # a skip does not bring the next sweep forward
         UNDONE.append("the mail server is up")
         await job.retry()
         await job
         worker.cancel()
-        assert await account.add(0) == 100
+        assert await account.add(0) == 101
+        assert await account.options(request_id="ordinary").add(1) == 102, "that ID has expired"
 
 
 # --- discarded writes -----------------------------------------------------------------------------

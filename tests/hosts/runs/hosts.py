@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.chaos.virtual.time_skip import skip_time
 from tests.scenarios import FAST
 
 
@@ -22,6 +23,11 @@ async def one_on_b(cls, *others, **start):
 
 async def pause(seconds):
     await asyncio.sleep(seconds)  # tidy-ok: virtual time
+
+
+async def skip(cluster, seconds):
+    """Let a long time pass, without simulating the heartbeats of its idle parts."""
+    await skip_time(cluster.world, cluster.hosts, seconds)
 
 
 def set_clocks(cluster, by_s):
