@@ -177,6 +177,7 @@ async def pending(show, method, *args, **options):
     await getattr(show.options(**options).ask, method)(*args)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("is_in_except", [False, True])
 @pytest.mark.parametrize("delivery", [None, "at_most_once", "at_least_once", "exactly_once"])
 @pytest.mark.parametrize("send", [ask, tell, pending])
@@ -323,6 +324,7 @@ async def test_a_call_with_new_arguments_is_no_doubt():
         assert await show.log() == ["reserve 1", "release 1", "reserve 0", "release 0"]
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("send", [ask, tell])
 @pytest.mark.parametrize("kind", ["job", "step"])
 @pytest.mark.parametrize("choice", [*CHOICES, "request_id"])
@@ -341,6 +343,7 @@ async def test_a_call_that_names_its_choice_never_stops(send, kind, choice):
         assert await show.log() == CHOICES.get(choice, TAKEN_BACK)
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("send", [ask, tell])
 @pytest.mark.parametrize("kind", ["job", "step"])
 @pytest.mark.parametrize("delivery", CHOICES)

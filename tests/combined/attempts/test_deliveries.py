@@ -121,6 +121,7 @@ FAILURES = {
 }
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("failure", FAILURES)
 def test_attempts_and_final_state(kind, failure):
@@ -135,6 +136,7 @@ def test_an_open_breaker_does_not_count_and_is_retried_at_its_time(kind):
     assert calls[-1] - calls[0] == pytest.approx(10, abs=0.3)
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize(
     ("kind", "size"), [*((kind, 3) for kind in KINDS), ("reminder", 1), ("down", 5)]
 )

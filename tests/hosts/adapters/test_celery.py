@@ -51,6 +51,7 @@ async def hold_through_a_shutdown(hosts):
         return early, [one.job.value for one in got], (await queue.describe())["failures_total"]
 
 
+@pytest.mark.heavy_if(lambda hosts: hosts == 5)
 @pytest.mark.parametrize("hosts", [1, 3, 5])
 def test_a_long_task_is_not_delivered_twice(hosts):
     assert run_scenario(hold_through_a_shutdown(hosts)) == ([], ["prefetched"], 0)

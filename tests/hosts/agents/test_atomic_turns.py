@@ -147,6 +147,7 @@ WAITS = {
 }
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @SIZES
 async def test_a_wait_for_a_deferred_tell_or_job_is_refused_and_leaves_nothing(size):
     async with agent_on(size) as (host, agent):
@@ -170,6 +171,7 @@ def test_injected_bug_a_wait_is_not_refused(checker, monkeypatch):
         run_test(test_a_wait_for_a_deferred_tell_or_job_is_refused_and_leaves_nothing, size=1)
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @SIZES
 async def test_a_turn_that_catches_the_refusal_commits_its_tell_and_job_once(size):
     async def act(agent, log):
@@ -184,6 +186,7 @@ async def test_a_turn_that_catches_the_refusal_commits_its_tell_and_job_once(siz
         assert (seen, await jobs_of(host)) == (["told"], ["put"])
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @SIZES
 async def test_a_wait_that_needs_nothing_deferred_is_not_refused(size):
     async def act(agent, log):
@@ -208,6 +211,7 @@ async def test_a_wait_that_needs_nothing_deferred_is_not_refused(size):
         assert [job.value async for job in host.queue("jobs").take(wait=False)] == ["deferred"]
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("cls", [Sender, SharingSender])
 @pytest.mark.parametrize("fails", [False, True])
 async def test_the_asks_of_background_tasks_wait_for_the_turn_in_order(cls, fails):
@@ -464,6 +468,7 @@ async def start_closer(agent, log):
     tasks.append(asyncio.create_task(close_tickets()))
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.heavy_combinations
 @SIZES
 @pytest.mark.parametrize("cls", [Sender, SharingSender])

@@ -83,7 +83,7 @@ def links(cluster, source, target):
 # --- faults ---------------------------------------------------------------------------------------
 
 
-@pytest.mark.heavy_combinations
+@pytest.mark.heavy_if(lambda size: size == 5)
 @WITH_PEERS
 @pytest.mark.parametrize("fault", ["kill", "restart", "partition", "kill after a move"])
 async def test_the_tells_on_a_lost_host_become_dead_letters_that_can_be_retried(size, fault):
@@ -123,6 +123,7 @@ def test_injected_bug_a_lost_tell_is_not_noticed(fault, bug, monkeypatch):
         run_test(test, size=3, fault=fault)
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @WITH_PEERS
 async def test_a_tell_that_was_not_sent_waits_for_the_failover(size):
     async with events_on(size) as (cluster, host, events):
@@ -135,6 +136,7 @@ async def test_a_tell_that_was_not_sent_waits_for_the_failover(size):
         assert not host.agents.dead_letters()
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @WITH_PEERS
 async def test_a_broken_link_costs_only_the_tells_that_were_on_it(size):
     async with events_on(size) as (cluster, host, events):
@@ -151,6 +153,7 @@ async def test_a_broken_link_costs_only_the_tells_that_were_on_it(size):
         assert [letter.args for letter in host.agents.dead_letters()] == [("lost",)]
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @WITH_PEERS
 async def test_a_lost_acknowledgement_is_repeated(size):
     async with events_on(size) as (cluster, host, events):
@@ -177,6 +180,7 @@ def test_injected_bug_acknowledgements_are_forgotten(monkeypatch):
         run_test(test_a_lost_acknowledgement_is_repeated, size=3)
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @SIZES
 async def test_a_method_that_raises_is_not_retried(size):
     async with events_on(size) as (cluster, host, events):
@@ -188,6 +192,7 @@ async def test_a_method_that_raises_is_not_retried(size):
         assert not kept_of(host).sent
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @SIZES
 async def test_the_sender_keeps_the_tells_of_a_stopped_agent_with_their_arguments(size):
     async with events_on(size) as (cluster, host, events):
@@ -269,6 +274,7 @@ async def test_a_sender_that_keeps_too_much_refuses_tells_until_some_are_handled
 # --- no false alarms ------------------------------------------------------------------------------
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @SIZES
 async def test_slow_tells_and_bursts_make_no_dead_letter_and_no_commit(size):
     async with events_on(size) as (cluster, host, events):
@@ -299,7 +305,7 @@ async def restart(cluster, host_id):
     await host.agents.ready(30)
 
 
-@pytest.mark.heavy_combinations
+@pytest.mark.heavy_if(lambda size: size == 5)
 @WITH_PEERS
 @pytest.mark.parametrize("routine", ["moves", "drain", "restarts", "restart of the only host"])
 async def test_routine_operation_makes_no_dead_letter_and_no_repeat(size, routine):

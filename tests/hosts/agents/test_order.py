@@ -122,6 +122,7 @@ async def test_a_program_sends_in_order(size):
         assert await log.items() == list(range(len(kinds)))
 
 
+@pytest.mark.heavy_if(lambda size: size == 5)
 @pytest.mark.parametrize("size", [1, 3, 5])
 async def test_the_turns_of_an_agent_send_in_order(size):
     async with started(size) as (_, _, sender):
@@ -174,6 +175,7 @@ async def test_a_task_stays_behind_the_held_messages_of_its_agent(kind):
         assert handled == [0, 1]
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize("kind", KINDS[1:])
 async def test_on_down_follows_the_last_messages_of_an_agent(monkeypatch, size, kind):
@@ -185,6 +187,7 @@ async def test_on_down_follows_the_last_messages_of_an_agent(monkeypatch, size, 
         assert handled == [*range(5), "down"]
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize("kind", KINDS[2:])
 async def test_a_failed_tell_is_passed_by_an_ask_but_not_by_later_tells(size, kind):

@@ -92,6 +92,7 @@ class SlowNotebook(Notebook):
         await self.agents.get("helper").call_back()
 
 
+@pytest.mark.heavy_combinations
 @pytest.mark.parametrize("target", ["b", "c"])
 @pytest.mark.parametrize(
     ("tell_priority", "ask_priority"), [("low", "normal"), ("normal", "high"), ("normal", None)]
