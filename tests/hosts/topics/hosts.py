@@ -30,7 +30,10 @@ def scenario(*classes, **settings):
                     one for h in hosts for one in h.runtime.stores.problems if "topic maint" in one
                 ]
 
-        return lambda: run_scenario(whole())
+        def test():  # a marker would take a lambda for its argument, and hide the test
+            run_scenario(whole())
+
+        return test
 
     return make
 
