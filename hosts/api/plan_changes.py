@@ -93,9 +93,15 @@ def may_lose_state(old_plan: Mapping[str, Any], new_plan: Mapping[str, Any]) -> 
 async def stop_unless_used(keeper: Agent, children: list[str]) -> None:
     """Stop children that have passed their check, unless a direct call has given one state since.
 
-    They are checked again, and each then runs no turn under its epoch, which its stop compares.
-    Raises `UsageError`, `Unavailable`.
+    They stop in reverse order, and the others keep working meanwhile, because a child may call the
+    earlier ones until its `on_stop` has ended. Raises `UsageError`, `Unavailable`.
     """
+    for child in reversed(children):
+        await _stop_unless_used(keeper, child)
+
+
+async def _stop_unless_used(keeper: Agent, child: str) -> None:
+    """After its last check, the child runs no turn under its epoch, which the stop compares."""
     service = _service(keeper)
     epochs: dict[str, int] = {}
 
@@ -107,18 +113,17 @@ async def stop_unless_used(keeper: Agent, children: list[str]) -> None:
 
     try:
         why = "got it while the new definition was being applied"
-        await _refuse_state(keeper, children, why, held_epochs=epochs)
-        for child in reversed(children):
-            machine = await _current_machine(keeper)
-            for record in filter(None, map(machine.agent, _with_dependants(machine, [child]))):
-                is_held = record.epoch == epochs.get(record.name)
-                if record.begun and not is_held and record.name != keeper.name:
-                    raise NotCommitted(f"agent {record.name!r} has just started or moved: retry")
-            if record := machine.agent(child):
-                try:
-                    await service.stop(child, "replaced", 0, record.epoch, timeout=START_S)
-                except NotFound as error:
-                    raise NotCommitted(f"agent {child!r} has just restarted: retry") from error
+        await _refuse_state(keeper, [child], why, held_epochs=epochs)
+        machine = await _current_machine(keeper)
+        for record in filter(None, map(machine.agent, _with_dependants(machine, [child]))):
+            is_held = record.epoch == epochs.get(record.name)
+            if record.begun and not is_held and record.name != keeper.name:
+                raise NotCommitted(f"agent {record.name!r} has just started or moved: retry")
+        if record := machine.agent(child):
+            try:
+                await service.stop(child, "replaced", 0, record.epoch, timeout=START_S)
+            except NotFound as error:
+                raise NotCommitted(f"agent {child!r} has just restarted: retry") from error
     finally:
         for names in batched(epochs, INSPECTED_AGENTS_MAX, strict=False):
             await asyncio.gather(*map(release, names))

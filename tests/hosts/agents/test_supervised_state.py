@@ -296,6 +296,24 @@ async def test_a_direct_write_is_refused_or_survives_a_new_definition(drop, mome
             assert await agents.get(Worker, "s/0").who() == "s/0"
 
 
+class Front(quorate.Agent):
+    async def on_stop(self, reason):
+        answers.append(await self.agents.get("s/back").who())
+
+
+answers = []
+
+
+async def test_a_dropped_child_can_call_an_earlier_one_while_it_stops():
+    answers.clear()
+    async with VirtualCluster.local(1) as cluster:
+        agents = cluster.hosts["a"].agents
+        await agents.start(Supervisor({"back": Worker, "front": Front}), "s")
+        await redefine(agents, Supervisor({"a": Ledger}))
+        assert answers == ["s/back"]
+        assert not agents.look("s/back")
+
+
 async def test_a_refused_resize_only_delays_the_calls():
     async with started(Pool(Worker, size=2)) as (_, agents, pool):
         caller = await agents.start(Worker, "caller")
