@@ -28,6 +28,7 @@ from quorate.core.machine import commands
 from quorate.hosts.agents.model.crashes import (
     CRASHES,
     GIVEN_UP,
+    WAIT_FIRST_S,
     CrashRecord,
     has_survived,
     key_of,
@@ -309,8 +310,10 @@ class Guard:
             TooManyCrashes: The work has failed for good. Call `finish` when that is committed.
             Fenced: The agent has left this host.
         """
-        record = self._read()[0]
         crashes = self._crashes
+        if crashes.isolated and not self.is_admitted:  # or their crash would prove nothing
+            await self._gate.wait(lambda: self._gate.closed_s(self.ticket.kind), WAIT_FIRST_S)
+        record = self._read()[0]
         self.ticket.crashes = record.crashes
         self.ticket.blocks = target_of(self._activation.name) if blocks_agent else ""
         if not self._gate.try_keep_apart(self.ticket):
