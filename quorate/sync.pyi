@@ -441,6 +441,8 @@ class Registry:
         meta: Any = None,
         *,
         check: Callable[[], object] | None = None,
+        failure_threshold: int = 1,
+        success_threshold: int = 1,
         holder: str | None = None,
         timeout: float | None = None,
     ) -> Name: ...

@@ -43,9 +43,12 @@ HOLDERS: Final = "quorate-holders"
 """Maps a keeper's lease to its identity. Clients write to it, so the namespace is not reserved."""
 RETRY_S: Final = 0.5
 HEALTH_CHECK_S: Final = 1.0
+THRESHOLD_CHECKS_MAX: Final = 3600
 COMMAND_OVERHEAD_BYTES: Final = 16
 CHECKED_NAMES_MAX: Final = 100
 """How many names are checked at a time."""
+
+Check = Callable[[], Awaitable[object]]
 
 
 @dataclass(slots=True)
@@ -195,14 +198,17 @@ class NameKeeper:
 
     # --- the health check -------------------------------------------------------------------------
 
-    def monitor(self, name: str, check: Callable[[], Awaitable[object]]) -> None:
-        """Bind the names only while `check` passes."""
+    def monitor(self, name: str, check: Check, failures: int, successes: int) -> None:
+        """Bind the names after `successes` passes in a row, until `failures` failures in a row."""
         self._is_healthy = False
-        self._monitor = self._leases.keepers.spawn(self._run_checks(name, check))
+        self._monitor = self._leases.keepers.spawn(
+            self._run_checks(name, check, failures, successes)
+        )
 
-    async def _run_checks(self, name: str, check: Callable[[], Awaitable[object]]) -> None:
+    async def _run_checks(self, name: str, check: Check, failures: int, successes: int) -> None:
         call_context.set(None)  # the task outlives the turn or step that started it
         seconds = self._group.seconds(None)
+        contrary = 0
         while True:
             checking = self._leases.keepers.spawn(_why_failed(check))
             try:
@@ -212,12 +218,18 @@ class NameKeeper:
                 checking.cancel()
             if why:
                 self._obstacle = Timeout(f"the health check of the name {name!r} {why}")
-            was_healthy, self._is_healthy = self._is_healthy, not why
-            if self._is_healthy != was_healthy:
+            contrary = contrary + 1 if self._is_healthy == bool(why) else 0
+            if why and self._is_healthy and not checking.done():
+                # A check that hangs in a thread is not repeated, so its time counts as failures.
+                await asyncio.wait([checking], timeout=(failures - contrary) * HEALTH_CHECK_S)
+                contrary = contrary if checking.done() else failures
+            if contrary >= (failures if why else successes):
+                contrary = 0
+                self._is_healthy = not why
                 if why:
                     log.warning("%s, so the name is not listed until it passes", self._obstacle)
                 self._restart()
-            await asyncio.wait([checking])  # a check that hangs in a thread must not pile up
+            await asyncio.wait([checking])  # such checks must not pile up
             await asyncio.sleep(HEALTH_CHECK_S)
 
     # --- the background task ----------------------------------------------------------------------
@@ -336,7 +348,7 @@ class NameKeeper:
         return (await self._group.propose(command, size_bytes + COMMAND_OVERHEAD_BYTES, timeout))[2]
 
 
-async def _why_failed(check: Callable[[], Awaitable[object]]) -> str:
+async def _why_failed(check: Check) -> str:
     """Run a health check, and return "" if it passes."""
     try:
         result = await check()

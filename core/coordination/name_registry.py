@@ -15,12 +15,17 @@ from quorate.core.calls.retry import OutcomeTracker, Retry
 from quorate.core.coordination.kv import Level
 from quorate.core.coordination.leases import Lease, Leases
 from quorate.core.coordination.mirror import Followed, follow
-from quorate.core.coordination.name_keeper import KeptName, NameKeeper
+from quorate.core.coordination.name_keeper import (
+    HEALTH_CHECK_S,
+    THRESHOLD_CHECKS_MAX,
+    KeptName,
+    NameKeeper,
+)
 from quorate.core.errors import NotFound, UsageError
 from quorate.core.group.namespaces import namespace_resource
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.watch import Watch, first_revision, set_value_type
-from quorate.core.machine import commands, patterns, results
+from quorate.core.machine import argument_checks, commands, patterns, results
 from quorate.core.machine.commands import Policy
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Registration
@@ -108,6 +113,8 @@ class Registry:
         meta: Any = None,
         *,
         check: Callable[[], object] | None = None,
+        failure_threshold: int = 1,
+        success_threshold: int = 1,
         holder: str | None = None,
         timeout: float | None = None,
     ) -> Name:
@@ -123,11 +130,15 @@ class Registry:
             meta: Metadata, which `update_meta` can change later.
             check: A health check, async or plain, which is called every second. The name is bound
                 only while it passes, by returning None or a true value within the default timeout.
+            failure_threshold: How many checks in a row must fail before the name is removed.
+            success_threshold: How many checks in a row must pass before the name is bound, for the
+                first time or again.
             holder: An identity that only this process and its restarts use, such as a pod's name.
                 The call takes the name over from an earlier process with the same identity. A host
                 has one by default. A client without one waits for the earlier lease to expire.
             timeout: Seconds to wait for the cluster and for the name to be free. Defaults to
-                `timeout_s` plus twice the session lease, which outlasts a crashed holder.
+                `timeout_s` plus twice the session lease, which outlasts a crashed holder, plus the
+                time between the checks that must pass.
 
         Returns:
             The first binding. A later one has a higher epoch.
@@ -135,24 +146,29 @@ class Registry:
         Raises:
             NameTaken: A different holder still has the name after `timeout`.
             Timeout: `check` has not passed within `timeout`.
-            UsageError: This host or client already keeps the name, or `check` is not callable.
+            UsageError: This host or client already keeps the name, `check` is not callable, or a
+                threshold is below 1 or is given without `check`.
             Unavailable: The cluster did not confirm the registration in time.
         """
         if check_text(name, "a name") in self._keepers and self._keepers[name].names:
             raise UsageError(f"this process already keeps the name {name!r}: unregister it first")
         if check is not None and not callable(check):
             raise UsageError(f"check= takes a function, not {check!r:.60}")
+        argument_checks.integer("failure_threshold", failure_threshold, 1, THRESHOLD_CHECKS_MAX)
+        argument_checks.integer("success_threshold", success_threshold, 1, THRESHOLD_CHECKS_MAX)
+        if check is None and (failure_threshold, success_threshold) != (1, 1):
+            raise UsageError("a threshold counts the results of check=: give that too")
         holder = self._holder if holder is None else check_text(holder, "a holder")
         seconds = self._group.seconds(timeout)
         if timeout is None:
-            seconds += 2 * self._leases.session_ttl_s
+            seconds += 2 * self._leases.session_ttl_s + (success_threshold - 1) * HEALTH_CHECK_S
         unbound = Registration(
             name, 0, 0, codec.encode_value(value, marks_enums=True), _encode_meta(meta), 0
         )
         keeper = NameKeeper(self._group, self._leases, holder, self._own_leases, insists=True)
         keeper.add(unbound)
         if check is not None:
-            keeper.monitor(name, partial(self._call, check))
+            keeper.monitor(name, partial(self._call, check), failure_threshold, success_threshold)
         self._keepers[name] = keeper
         try:
             return name_of(await keeper.wait_registered(seconds))

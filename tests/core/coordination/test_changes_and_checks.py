@@ -1,6 +1,7 @@
 """`Followed.changed`, `Followed.age` and health checks, with default settings in virtual time."""
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 
@@ -109,6 +110,31 @@ async def test_a_name_is_listed_only_while_its_check_passes(cluster, a, b, c):
     state["do"] = lambda: True
     await pause(5)
     assert await binding(b) is None
+
+
+@on_three
+async def test_the_thresholds_of_a_check_count_its_results_in_a_row(cluster, a, b, c):
+    results = iter("+-++" + "--+--+" + "---" + "+-+-" + "++" + "+")
+    listed = []
+
+    async def check():
+        listed.append("L" if await binding(b) else ".")  # after all earlier results
+        if result := next(results, None):
+            return result == "+"
+        with suppress(asyncio.CancelledError):  # it hangs, as a thread does
+            await pause(1000)
+        return await pause(10)
+
+    thresholds = {"failure_threshold": 3, "success_threshold": 2}
+    await a.registry.keep_registered("svc", "a:1", check=check, **thresholds)
+    await pause(17 + 5 + 1)  # the last check hangs, and has failed twice
+    assert "".join(listed) == "...." + "LLLLLL" + "LLL" + "...." + ".." + "LL"
+    assert await binding(b) is not None
+    await pause(2)
+    assert await binding(b) is None
+    for wrong in ({"failure_threshold": 0, "check": check}, {"success_threshold": 2}):
+        with pytest.raises(quorate.UsageError, match="threshold"):
+            await a.registry.keep_registered("other", "a:1", **wrong)
 
 
 async def never(*_):
