@@ -137,7 +137,7 @@ class Host(Client, PublicApi):
         ```
     """
 
-    _quorate_hidden = "configuration dependencies runtime survey"
+    _quorate_hidden = "configuration dependencies reload_files runtime survey"
 
     members: Members
     """Lists and changes the members of the cluster. Available once the host has started."""
@@ -814,6 +814,11 @@ class Host(Client, PublicApi):
         if ended.done() or self._runtime is None:
             return await shield(ended)
         return await self._runtime.own_loop.bring(lambda: _outcome(ended))
+
+    def reload_files(self) -> None:
+        """Apply changed files of the admin API now. Each new peer link checks its own files."""
+        if self._admin is not None:
+            self._admin.reload_files()
 
     async def stop(self, *, hand_over: bool = True) -> None:
         """Stop the host gracefully. It remains a member, unless `leave_on_stop` is set.

@@ -117,6 +117,13 @@ class AdminServer:
             self._reloading = loop.call_later(TOKENS_TICK_S, self._reload_tokens)
             self.tokens.on_tick()
 
+    def reload_files(self) -> None:
+        """Apply changed token files and certificates now, instead of at the next ticks."""
+        for _ in range(2):  # a token file counts after two equal reads
+            self.tokens.on_tick()
+        if self.certificates is not None:
+            self.certificates.on_tick()
+
     def _tick(self) -> None:
         if self.certificates is not None:
             self.certificates.on_tick()
