@@ -219,10 +219,10 @@ def _host(commands: Subparsers) -> None:
     )
     host.add_argument(
         "--join",
-        nargs="?",
-        const=True,
+        nargs="*",
+        action="extend",
         metavar="HOST:PORT",
-        help="ask the member at this peer address to add this host; without one, wait to be added",
+        help="ask the members at these peer addresses to add this host, or else wait to be added",
     )
     host.add_argument(
         "--leave-on-stop",

@@ -23,7 +23,6 @@ PLAIN = (
     "secret",
     "admin",
     "founders",
-    "join",
     "command_version_max",
 )
 TLS = {
@@ -39,6 +38,8 @@ def gather(args: argparse.Namespace) -> dict[str, Any]:
     for name in ("leave_on_stop", "found", "restored", "admin_tls_proxy", "audit_data_writes"):
         if getattr(args, name):
             values[name] = True
+    if args.join is not None:
+        values["join"] = ",".join(args.join) if args.join else True
     if args.secret_file:
         values["secret"] = read_secret(args.secret_file)
     _gather_tokens(args, values)

@@ -77,7 +77,8 @@ class Settings(PublicApi):
         founders: With DNS discovery, a new cluster is bootstrapped when exactly this many hosts are
             found.
         join: Join a running cluster, and never bootstrap a new one. With the "address:port" of a
-            member, the host asks to be added. With True, it waits for `quorate member add`.
+            member, the host asks to be added. With several, in a list or separated by commas, it
+            asks each that answers. With True, it waits for `quorate member add`.
         leave_on_stop: Leave the cluster at a graceful stop if enough voters remain, and rejoin at
             the next start.
         found: Bootstrap a new cluster without the hosts in `peers` that do not answer. If one of
@@ -157,7 +158,7 @@ class Settings(PublicApi):
     advertise: str | None = None
     peers: Mapping[str, str] | str = field(default_factory=dict[str, str])
     founders: int = 3
-    join: bool | str = False
+    join: bool | str | Sequence[str] = False
     leave_on_stop: bool = False
     found: bool = False
     restored: bool = False
@@ -215,6 +216,14 @@ class Settings(PublicApi):
         """The "name:port" for DNS discovery, or None if the peers are listed."""
         return self.peers.removeprefix("dns:") if isinstance(self.peers, str) else None
 
+    @property
+    def join_addresses(self) -> list[str]:
+        """The peer addresses at which this host asks to be added."""
+        if isinstance(self.join, bool):
+            return []
+        text = self.join if isinstance(self.join, str) else ",".join(self.join)
+        return list(dict.fromkeys(address.strip() for address in text.split(",")))
+
     def __post_init__(self) -> None:
         check_labels(self, self.labels)
         for name in ("listen", "advertise", "admin", "peers_name"):
@@ -232,9 +241,9 @@ class Settings(PublicApi):
                     f'the value for peer {host_id!r} is not an address: write "host:port", as '
                     '"127.0.0.1:7401" or "[::1]:7401"'
                 )
-        if isinstance(self.join, str) and not _can_be_dialled(self.join):  # it may be a secret
+        if not all(map(_can_be_dialled, self.join_addresses)):  # not shown: it may be a secret
             raise ConfigError(
-                'join must be True, or the peer address of one member, such as "a.example:7401"'
+                'join must be True, or the peer addresses of members, such as "a.example:7401"'
             )
         if self.advertise is not None:
             host, _port = addresses.parse(self.advertise)
@@ -359,6 +368,8 @@ def _checked(where: str, value: Any, hint: Any) -> Any:
     if typing.get_origin(hint) in (types.UnionType, typing.Union):
         if type(value) in typing.get_args(hint) and type(value) is not TlsFiles:
             return value
+        if Sequence[str] in typing.get_args(hint) and isinstance(value, list | tuple):
+            return _names(where, value)
         hint = next(option for option in typing.get_args(hint) if option is not type(None))
     if hint is TlsFiles:
         return _tls(where, value)

@@ -19,7 +19,7 @@ class HostSettings(TypedDict, total=False):
     advertise: str | None
     peers: Mapping[str, str] | str
     founders: int
-    join: bool | str
+    join: bool | str | Sequence[str]
     leave_on_stop: bool
     found: bool
     restored: bool

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from quorate.core.wire.port_allocator import free_addresses
 from tests.certificates import dev_certificates
 from tests.live.processes import START_S, HostProcess, answer, cluster, quorate
 
@@ -44,7 +45,7 @@ def test_hosts_join_leave_and_replace_each_other(tmp_path: Path) -> None:
         answer("member", "keep-voters", "3", "--silent-s", "60", *admin)
         assert "keeps 3 voters" in quorate("member", "list", *admin).stdout
         for name in "xbcd":
-            start(name, "--join", address, "--leave-on-stop")
+            start(name, "--join", free_addresses(1)[0], "--join", address, "--leave-on-stop")
             wait_until(lambda name=name: name == "x" or name in roles())
         wait_until(lambda: roles() == dict.fromkeys("abc", "voter") | {"d": "learner"})
         assert answer("kv", "get", "colour", "--admin", hosts["d"].admin)["value"] == "green"

@@ -171,7 +171,7 @@ class Bootstrap:
         """When each host of another group last dialled its voter, and whether it had a quorum."""
         self._unfound = "it has not been resolved yet"
         self.join_problem = ""
-        """Why the host at the `join` address cannot be asked, or ""."""
+        """Why no host at the `join` addresses can be asked, or ""."""
 
     def start(self, driver: RaftDriver, mesh: Links, peers: Mapping[str, str]) -> None:
         """Start bootstrapping.
@@ -198,7 +198,7 @@ class Bootstrap:
 
         Only a new folder and one that has left by itself have a ticket.
         """
-        if self._is_new and isinstance(self._settings.join, str):
+        if self._is_new and self._settings.join_addresses:
             return self._journal.folder_id
         return self._journal.ticket
 
@@ -407,7 +407,8 @@ class Bootstrap:
     def _verdict(self, waited_s: float) -> Verdict:
         if self.ticket:
             problem = f": {self.join_problem}" if self.join_problem else ""
-            return Verdict(f"it is asking the host at {self._settings.join} to add it{problem}")
+            addresses = " or ".join(self._settings.join_addresses)
+            return Verdict(f"it is asking the host at {addresses} to add it{problem}")
         if self._settings.join:
             return Verdict(
                 f"it was started to join a group: run `quorate member add {self._host_id} "

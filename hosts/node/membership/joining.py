@@ -23,9 +23,9 @@ REQUESTS_MAX: Final = 64
 
 
 async def ask_to_join(runtime: Runtime) -> None:
-    """Dial the host at the `join` address for as long as this host has a ticket."""
+    """Dial the hosts at the `join` addresses for as long as this host has a ticket."""
     bootstrap = runtime.bootstrap
-    address = runtime.settings.join
+    addresses = runtime.settings.join_addresses
     while bootstrap.ticket:
         if runtime.host_id in runtime.configuration and runtime.group.leader is not None:
             with runtime.group.error_log.attempt("the confirmation that this host is a member"):
@@ -34,8 +34,9 @@ async def ask_to_join(runtime: Runtime) -> None:
                 if runtime.host_id in runtime.configuration:
                     runtime.folder.journal.set_ticket("")
                     runtime.raft.wake()
-        elif isinstance(address, str):
-            bootstrap.join_problem = await _dial(runtime, address)
+        elif addresses:
+            problems = await asyncio.gather(*(_dial(runtime, address) for address in addresses))
+            bootstrap.join_problem = "; ".join(dict.fromkeys(problems)) if all(problems) else ""
         await asyncio.sleep(CHECK_S)
 
 
