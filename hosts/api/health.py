@@ -31,6 +31,7 @@ class Findings:
     """See `AgentCounts.take`."""
     are_all_drained: bool = False
     """Whether there are hosts that run agents, and all of them are drained."""
+    voter_problems: Sequence[DetectedProblem] = ()
     stalled: dict[str, Any] | None = None
     """See `BlockedWork.find`."""
     missing_stages: Sequence[tuple[str, str | int]] = ()
@@ -266,6 +267,8 @@ STATES: Final = {
 KINDS: Final = (
     *dict.fromkeys((*CRITICAL, *STATES)),
     "old_members",
+    "few_voters",
+    "voters_in_one_zone",
     "keys_moving",
     "request_ids",
     "agents_unplaced",
@@ -322,7 +325,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
             problems += _of_host(found, host, report)
             for check in (_of_rivals, _of_certificates, _of_token_files, _of_persistent_errors):
                 problems += check(host, report)
-        problems += _of_stores(found)
+        problems += [*found.voter_problems, *_of_stores(found)]
         problems += _of_request_ids(found)
         problems += _of_agents(found)
         problems += _of_stalled_work(found.stalled or {})

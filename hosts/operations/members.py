@@ -62,7 +62,7 @@ async def list_members(call: Call, request: Empty) -> dict[str, Any]:
     """
     view = view_of(call.host)
     body = {"leader": view.get("leader"), "members": view["members"]}
-    count, silent_s = call.host.members.voters.rule
+    count, silent_s = call.host.members.voters.records.rule
     if count:
         body["keep_voters"] = {"count": count, "silent_s": silent_s}
     return body

@@ -16,9 +16,10 @@ from quorate.hosts.agents.directory.hosts import HOSTS_MAX, NAMESPACE
 PREFIX: Final = "override/"
 
 
-def read(group: Group, host: str) -> dict[str, Any]:
+def read(
+    group: Group, host: str, names: Collection[str] = ("draining", "labels", "capacity")
+) -> dict[str, Any]:
     """Return a host's overrides by setting, from this host's copy of the Raft group."""
-    names = ("draining", "labels", "capacity")
     rows = {name: group.machine.kv_get(f"{PREFIX}{host}/{name}", NAMESPACE) for name in names}
     return {name: record_of(row).value for name, row in rows.items() if row is not None}
 

@@ -18,6 +18,8 @@ from quorate.hosts.node.health.client_registry import ClientRegistry
 from quorate.hosts.node.health.queues import QueueActivity
 from quorate.hosts.node.health.report import AgentCounts, DetailCollector, report_of
 from quorate.hosts.node.health.stop_check import ok_to_stop
+from quorate.hosts.node.health.voters import voter_problems
+from quorate.hosts.node.membership.voter_records import VoterRecords
 from quorate.hosts.node.runtime.runtime import Runtime
 from quorate.hosts.node.runtime.upgrade_check import HEALTH_REPORT
 from quorate.hosts.topics import backlog
@@ -72,6 +74,9 @@ class HealthCollector:
             rows = self._runtime.agents.parts.hosts.rows.values()
             found.are_all_drained = bool(rows) and all(row.draining for row in rows)
             found.stalled = await self.stalled.find()
+            if own["ready"]:
+                records = VoterRecords(self._runtime.group)
+                found.voter_problems = voter_problems(self._runtime.configuration, records)
             for _ in range(2):
                 routes = {host: found.relay_for(host) for host in found.absent}
                 await asyncio.gather(

@@ -8,6 +8,7 @@ from quorate.core.errors import QuorateError
 from quorate.core.group.command_versions import NAMESPACE
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.node.membership.client_redirect import ADMIN_NAMESPACE, WILDCARD_SUFFIX
+from quorate.hosts.node.membership.voter_records import LEARNER, VOTED, ZONE
 from quorate.hosts.node.runtime.runtime import Runtime
 
 LEAVING: Final = "leaving/"
@@ -26,9 +27,10 @@ async def forget_host(runtime: Runtime, host_id: str, timeout_s: float, *, has_l
         (ADMIN_NAMESPACE, host_id),
         (ADMIN_NAMESPACE, host_id + WILDCARD_SUFFIX),
         (NAMESPACE, REPLACED_BY + host_id),
+        (NAMESPACE, ZONE + host_id),
     ]
-    if has_left:  # after an operator's removal, this record keeps the host's ticket revoked
-        keys.append((NAMESPACE, LEAVING + host_id))
+    # A host that has left rejoins in its role. A removed host's ticket stays revoked.
+    keys += [(NAMESPACE, kind + host_id) for kind in ([LEAVING] if has_left else [LEARNER, VOTED])]
     with suppress(QuorateError):
         await host_overrides.prune(group, runtime.configuration.ids - {host_id}, timeout_s)
         for namespace, key in keys:

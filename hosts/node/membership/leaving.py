@@ -39,8 +39,9 @@ async def leave_cluster(runtime: Runtime, members: Members) -> None:
         try:
             if me not in configuration or runtime.group.is_removed():
                 return
-            if configuration.is_voter(me) and len(configuration.members) <= members.voters.wanted:
-                raise MembershipRefused(f"fewer than {members.voters.wanted} voters would remain")
+            target = members.voters.records.target
+            if configuration.is_voter(me) and len(configuration.members) <= target:
+                raise MembershipRefused(f"fewer than {target} voters would remain")
             await members.keys.before_removing(me, departure.left_s / 2)
         finally:
             is_copied = await hand_over_stores(runtime)

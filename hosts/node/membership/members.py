@@ -40,7 +40,8 @@ from quorate.hosts.node.membership.joining import JoinRequests
 from quorate.hosts.node.membership.leader_requests import CHANGE, RETRY_S, ask_change, ask_leader
 from quorate.hosts.node.membership.replica_coverage import POLL_S
 from quorate.hosts.node.membership.store_handover import HandOver, wait_for_share
-from quorate.hosts.node.membership.voters import RULE_KEY, Voters
+from quorate.hosts.node.membership.voter_records import LEARNER, RULE_KEY, VACATED_KEY
+from quorate.hosts.node.membership.voters import Voters
 from quorate.hosts.node.membership.work_handover import WorkHandOver
 from quorate.hosts.node.runtime.runtime import Runtime
 from quorate.hosts.settings.config import check_host_id
@@ -135,6 +136,7 @@ class Members(PublicApi):
             host_id: The ID of the new host.
             address: The "address:port" at which peers dial the new host.
             role: "voter", or "learner" for a member that replicates the log but does not vote.
+                Such a learner does not get the vote of a host that leaves or is removed.
             timeout: Seconds to wait, 10 by default.
             request_id: Makes the call idempotent, so that it can be repeated after an unknown
                 outcome.
@@ -150,8 +152,16 @@ class Members(PublicApi):
             Unavailable: The change was not confirmed in time. If `outcome` is "applied", the host
                 was added and is promoted automatically once it has caught up.
         """
+        change: WriteKeywords = {"timeout": timeout, "request_id": request_id, "retry": retry}
+        return await self._add(host_id, address, role, change, is_chosen=role == "learner")
+
+    async def _add(
+        self, host_id: str, address: str, role: Role, change: WriteKeywords, *, is_chosen: bool
+    ) -> Member:
+        """`is_chosen` records that the host is meant to stay a learner."""
         check_host_id(host_id)
         check_dialled(address)
+        request_id = change.get("request_id")
         once = self._group.once
         thing = f"member\0{host_id}\0add"
 
@@ -164,6 +174,8 @@ class Members(PublicApi):
             self._group.versions.rejected.pop(host_id, None)
             # A host that removed itself could no longer delete its overrides.
             await host_overrides.prune(self._group, self._runtime.configuration.ids, left_s)
+            if (known := self.get(host_id)) is None or known.address == address:
+                await self._record_choice(host_id, left_s, is_chosen=is_chosen)
             joins = "learner" if role == "learner" else "staging"
             present = None
             try:
@@ -190,9 +202,20 @@ class Members(PublicApi):
                     await wait_for_share(self._runtime, host_id, left() / 2)
             return member
 
-        return await self._again(
-            attempt, {"timeout": timeout, "request_id": request_id, "retry": retry}
-        )
+        return await self._again(attempt, change)
+
+    async def _record_choice(self, host_id: str, timeout_s: float, *, is_chosen: bool) -> None:
+        """Record before a change whether a host is to stay a learner. A voter stays a voter."""
+        is_chosen = is_chosen and not self._runtime.configuration.is_voter(host_id)
+        await self._record(LEARNER + host_id, is_chosen or None, timeout_s)
+
+    async def _record(self, key: str, value: object, timeout_s: float) -> None:
+        """Store a record that precedes a change. Full disks must not keep hosts from changing."""
+        try:
+            with suppress(StorageFull):
+                await self.voters.records.set(key, value, timeout_s)
+        except OutcomeUnknown as error:
+            raise NotCommitted(f"the members were not changed: {error}") from error
 
     async def promote(self, host_id: str, **change: Unpack[WriteKeywords]) -> Member:
         """Promote a learner to a voter.
@@ -214,6 +237,7 @@ class Members(PublicApi):
         async def attempt(left_s: float) -> Member:
             present = self.get(host_id)
             if not comes_again or present is None or present.role != "voter":
+                await self._record_choice(host_id, left_s, is_chosen=False)
                 await self._change(Change("promote", host_id), left_s)
             return await self._wait_role(host_id, "voter", left_s)
 
@@ -235,7 +259,8 @@ class Members(PublicApi):
         `timeout`. It hands over its leadership, and the store keys that no other member has. Once
         it learns of its removal, it rejects calls. An unreachable member hands nothing over. Its
         removal is refused if it has the last copy of some keys, and otherwise loses only the
-        updates that it never replicated.
+        updates that it never replicated. If fewer voters than the cluster's target remain, the
+        leader then promotes learners.
 
         Args:
             host_id: The ID of the member.
@@ -286,9 +311,11 @@ class Members(PublicApi):
                 if self._group.leader == host_id:
                     with suppress(QuorateError):  # a leader can also commit its own removal
                         await self._transfer(None, min(TRANSFER_TIMEOUT_S, left() / 2))
-            if leaving := self.voters.stored(LEAVING + host_id):
+            if leaving := self.voters.records.get(LEAVING + host_id):
                 record = {**leaving, "removed": True}
                 await self._kv.put(LEAVING + host_id, record, timeout=max(RETRY_S, left()))
+            if (member := self.get(host_id)) and member.role != "learner":
+                await self._record(VACATED_KEY, True, max(RETRY_S, left()))
             await self._change(Change("remove", host_id, force=force), left())
         except QuorateError:
             self.work.after_failed_removal(host_id)
@@ -379,19 +406,22 @@ class Members(PublicApi):
             for peer, address in {**runtime.peer_book.found(), **moved}.items():
                 with self._group.error_log.attempt(f"the update of the address of host {peer}"):
                     await self.readdress(peer, address, timeout=ANNOUNCE_TIMEOUT_S)
+            await self.voters.publish_zone()
             await self.voters.keep()
             await asyncio.sleep(CHECK_S)
 
     async def keep_voters(
         self, count: int, *, silent_s: float = SILENT_S, **change: Unpack[WriteKeywords]
     ) -> None:
-        """Set how many voters the cluster keeps. The setting is stored, and off by default.
+        """Set the cluster's target number of voters, and have silent voters replaced.
 
-        While fewer voters answer, the leader promotes learners that have caught up. It then demotes
-        the silent voters to learners. It never removes a member, or demotes a voter that answers.
+        By default the target is three, and only a voter that leaves or is removed is replaced. With
+        this setting, the leader promotes learners that have caught up while fewer voters answer. It
+        then demotes the silent voters to learners. It never removes a member, or demotes a voter
+        that answers.
 
         Args:
-            count: The number of voters, or 0 to turn this off.
+            count: The number of voters, or 0 for the default.
             silent_s: How long a voter may be silent before it is replaced, 30 seconds by default.
             **change: `timeout` in seconds, `request_id` and `retry`, as for `kv.put`.
 
@@ -448,7 +478,7 @@ class Members(PublicApi):
         retry = change.get("retry")
         await self._again(partial(self._group.read_point, "linearizable"), {**change})
         marker = REPLACED_BY + new
-        if self.voters.stored(marker) not in (old, [old]):
+        if self.voters.records.get(marker) not in (old, [old]):
             await self._was(old, change.get("request_id"), self._group.seconds(timeout))
 
         async def remove_old() -> None:
@@ -458,7 +488,8 @@ class Members(PublicApi):
 
         with OutcomeTracker() as outcome:
             if self.get(old) and not self._runtime.reaches(old):
-                await self.add(new, address, role="learner", timeout=timeout, retry=retry)
+                step: WriteKeywords = {"timeout": timeout, "retry": retry}
+                await self._add(new, address, "learner", step, is_chosen=False)
                 outcome.may_be_applied = True
                 silent = f"host {new!r} does not answer, so it has replaced no member yet"
                 await self._seen(

@@ -250,7 +250,7 @@ def test_a_replaced_host_that_still_runs_calls_no_newcomer_removed():
 def test_a_host_that_was_removed_before_it_got_the_log_does_not_rejoin(injected, monkeypatch):
     """Injected bug: used tickets are forgotten."""
     if injected:
-        monkeypatch.setattr(voters.Voters, "stored", lambda *_: None)
+        monkeypatch.setattr(voters.VoterRecords, "get", lambda *_: None)
 
     async def scenario():
         async with VirtualCluster.local(3) as cluster:

@@ -9,6 +9,7 @@ from quorate import OutcomeUnknown, QuorateError, RemovedFromCluster
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.raft.journal import Journal
 from quorate.hosts.node.membership.store_handover import HandOver
+from quorate.hosts.node.membership.voter_records import VoterRecords
 from quorate.hosts.node.membership.voters import Voters
 from tests.chaos.virtual.support import roles
 
@@ -85,7 +86,7 @@ def test_a_voter_stays_a_member_unless_enough_voters_remain(learner, injected, m
                 await (await start(cluster, "d")).ready()
                 await cluster.kill("d")
             if injected:
-                monkeypatch.setattr(Voters, "wanted", 1)
+                monkeypatch.setattr(VoterRecords, "target", 1)
             await cluster.stop_host("b")
             first = cluster.hosts["a"]
             await first.kv.put("after", 1)
