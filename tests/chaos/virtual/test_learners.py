@@ -44,13 +44,17 @@ async def join(cluster, host_id):
 
 
 async def cart_of_the_learners(host, prefix, placed_on):
-    """Start carts until one has the three learners as the owners of its state."""
+    """Start carts until one has the three learners as the owners of its state.
+
+    One on host a also has that host as their first substitute. On a host that is no owner, a read
+    waits for the owners until its deadline.
+    """
     for number in range(500):
         name = f"{prefix}:{number}"
         cart = await host.agents.start(Cart, name, hints={"host": placed_on})
         scope = scope_of(name, host.runtime.group.machine.agent(name).life, kept=False)
-        owners = ranking("abc" + LEARNERS, partition_of(point(STORE, scope.encode())))[:3]
-        if set(owners) == set(LEARNERS):
+        owners = ranking("abc" + LEARNERS, partition_of(point(STORE, scope.encode())))
+        if set(owners[:3]) == set(LEARNERS) and (placed_on != "a" or owners[3] == "a"):
             return cart
     raise AssertionError("no cart belongs to the learners")
 
