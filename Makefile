@@ -102,7 +102,8 @@ check-types:
 # The modules that call the operating system are also checked against the API of macOS.
 SYSTEM_CODE := $(addprefix quorate/,core/system/platform.py core/system/clock.py core/system/forks.py \
 	core/storage/folder.py core/storage/redo_files.py core/wire/accept.py core/wire/dialler.py \
-	hosts/server/listener.py hosts/agents/placement/load.py hosts/node/backup/atomic_save.py hosts/queues/sigterm.py)
+	hosts/server/listener.py hosts/agents/placement/load.py hosts/node/backup/atomic_save.py hosts/queues/sigterm.py \
+	hosts/cli/lock.py hosts/cli/lock_guard.py hosts/cli/guarded_command.py hosts/cli/process_tree.py)
 check-darwin:
 	$(PY) -m basedpyright --pythonplatform Darwin $(SYSTEM_CODE)
 

@@ -9,6 +9,7 @@ import errno
 import os
 import select
 import selectors
+import signal
 import socket
 import struct
 import sys
@@ -17,7 +18,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TextIO
+from typing import TYPE_CHECKING, Final, NamedTuple, TextIO
 lazy import ctypes
 
 if TYPE_CHECKING or sys.platform != "win32":
@@ -138,6 +139,17 @@ def has_data(file: TextIO) -> bool:
     return False
 
 
+def reserve_standard_descriptors() -> None:
+    """Fill those of the descriptors 0, 1 and 2 that are closed. Children still find them closed.
+
+    A socket would otherwise get such a number, and libuv aborts when it closes one.
+    """
+    with suppress(OSError):
+        while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:
+            pass
+        os.close(descriptor)
+
+
 def birth_time_ns(path: Path) -> int:
     """Return when a file's inode was created, in nanoseconds, or 0 if that is not recorded."""
     known = getattr(path.stat(), "st_birthtime", None)
@@ -189,6 +201,85 @@ def is_suspended(process_id: int) -> bool:
         fields = Path(f"/proc/{process_id}/stat").read_bytes().rpartition(b") ")[2]
         return fields.startswith((b"T", b"t"))
     return False
+
+
+class Process(NamedTuple):
+    """One process of this machine."""
+
+    id: int
+    parent: int
+    group: int
+    session: int
+    is_busy: bool
+    """Whether it runs, or waits for a processor or a disk."""
+    has_ended: bool
+
+
+def processes() -> list[Process]:
+    """Return the visible processes. Only Linux reports them."""
+    table: list[Process] = []
+    for name in filter(str.isdecimal, os.listdir("/proc")):
+        with suppress(OSError, ValueError), open(f"/proc/{name}/stat", "rb", buffering=0) as file:
+            state, parent, group, session, *rest = file.read().rpartition(b") ")[2].split()
+            has_ended = state in b"ZX" and int(rest[13]) <= 1  # Other threads outlive the first.
+            ids = int(name), int(parent), int(group), int(session)
+            table.append(Process(*ids, is_busy=state in b"RD", has_ended=has_ended))
+    return table
+
+
+def has_children() -> bool:
+    """Return whether this process has a child, living or not yet reaped."""
+    try:
+        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    except ChildProcessError:
+        return False
+    return True
+
+
+_PR_SET_PDEATHSIG: Final = 1
+_PR_SET_CHILD_SUBREAPER: Final = 36
+
+
+def _prctl(option: int, value: int) -> bool:
+    arguments = map(ctypes.c_ulong, (value, 0, 0, 0))
+    return sys.platform == "linux" and ctypes.CDLL(None).prctl(option, *arguments) == 0
+
+
+def adopt_orphans() -> bool:
+    """Become the parent of every descendant whose own parent ends. Only Linux can do that.
+
+    Returns:
+        Whether `processes` now shows every descendant below this process.
+    """
+    with suppress(OSError):  # /proc is missing, or belongs to another PID namespace.
+        return os.readlink("/proc/self") == str(os.getpid()) and _prctl(_PR_SET_CHILD_SUBREAPER, 1)
+    return False
+
+
+def die_with_parent() -> None:
+    """On Linux, have this process killed when its parent ends."""
+    _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+
+
+def pending_signals(process_id: int) -> set[int]:
+    """Return the signals that wait because a process blocks them. Only Linux reports them."""
+    with suppress(OSError, IndexError):
+        status = Path(f"/proc/{process_id}/status").read_bytes()
+        mask = int(status.partition(b"\nShdPnd:")[2].split()[0], 16)
+        return {bit + 1 for bit in range(mask.bit_length()) if mask >> bit & 1}
+    return set()
+
+
+def initial_environment() -> dict[str, str]:
+    """Return the environment without the `LC_CTYPE` that Python adds in the C locale.
+
+    Only Linux keeps that original. Elsewhere this is the current environment.
+    """
+    with suppress(OSError):
+        entries = os.fsdecode(Path("/proc/self/environ").read_bytes()).split("\0")
+        pairs = (entry.partition("=") for entry in entries)
+        return {name: value for name, equals, value in pairs if name and equals}
+    return dict(os.environ)
 
 
 def after_fork(callback: Callable[[], object]) -> None:

@@ -29,12 +29,12 @@ class Problem(Exception):
     code.
     """
 
-    def __init__(self, body: Mapping[str, Any]) -> None:
+    def __init__(self, body: Mapping[str, Any], exit_code: int | None = None) -> None:
         self.body = dict(body)
         super().__init__(str(self.body.get("detail") or body.get("title")))
         self.status: int | None = body.get("status")
         """The HTTP status, or None if no host has answered."""
-        self.exit_code = 2 if self.status in (400, 413) else 1
+        self.exit_code = exit_code or (2 if self.status in (400, 413) else 1)
 
     @property
     def outcome(self) -> str:

@@ -1,122 +1,146 @@
 """Implements `quorate lock NAME -- COMMAND`, which runs a command while a client holds a lock.
 
-Invariant: no process of the command's group outlives the lock. The group is killed before a
-release, before a lost lease can expire, and when this process dies.
+Invariant: the command and its descendants end before the lock can pass on (`lock_guard.py`). In
+other respects, the caller sees what it would see under flock(1).
 """
 
 import argparse
 import asyncio
-import os
+import math
 import signal
-import stat
-import subprocess
-import sys
-from collections.abc import Generator
-from contextlib import contextmanager, suppress
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack, closing, suppress
 from typing import Final
 
-from quorate.core.coordination.lease_validity import margin_s
+from quorate.core.coordination.holders import in_words
+from quorate.core.coordination.leases import Lease
 from quorate.core.coordination.locks import Lock
-from quorate.core.errors import LockLost, UsageError
+from quorate.core.errors import Held, LeaseExpired, LockLost, Timeout, Unavailable, UsageError
 from quorate.core.system import platform
 from quorate.core.system.tasks import start_task
+from quorate.hosts.api.client import Client
+from quorate.hosts.cli.client import Problem
+from quorate.hosts.cli.guarded_command import GuardedCommand
+from quorate.hosts.cli.lock_guard import TO_DESCENDANTS
 from quorate.hosts.client.client import connect  # tidy-ok: a client renews the lease
 from quorate.hosts.operations.formatting.escaping import echo, line
+lazy from quorate.hosts.operations.problems import problem
 
 TTL_S: Final = 10.0
-FORWARDED: Final = ("SIGTERM", "SIGINT", "SIGHUP", "SIGQUIT")
-GUARD: Final = """\
-import os, signal
-signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
-os.write(1, b".")
-os.read(0, 1)
-os.killpg(0, signal.SIGKILL)
-"""
-"""Leads the command's process group, and kills it when its input ends, as at this process's death.
-While it lives, the group's ID cannot be reused."""
+HELD: Final = 75
+"""The exit status if another caller holds the lock: `EX_TEMPFAIL` of sysexits.h."""
+FORWARDED: Final = (*TO_DESCENDANTS, "SIGUSR1", "SIGUSR2", "SIGALRM")
+RETRY_S: Final = 0.5
+HOLDERS_WAIT_S: Final = 2.0
+"""How long a waiter that has timed out takes to tell a held lock from an outage."""
 
 
 async def run(args: argparse.Namespace, address: str, token: str | None, ca: str | None) -> int:
-    """Return the command's exit status. Raises the errors of `connect` and `Lock.acquire`."""
+    """Return the command's exit status, or end this process with the signal that it has received.
+
+    Raises:
+        Problem: Another caller holds the lock.
+        QuorateError: The errors of `connect` and `Lock.acquire`.
+    """
     if not platform.HAS_POSIX_SIGNALS:
         raise UsageError("quorate lock needs process groups, which Windows lacks")
-    ttl_s = TTL_S if args.ttl is None else args.ttl
+    if not args.timeout >= 0:
+        raise UsageError(f"--timeout must be 0 or more seconds, or inf, not {args.timeout:g}")
     hosts = ",".join(address.replace(",", " ").split())
-    async with connect(hosts, token=token, ca=ca, ttl=ttl_s) as client:
-        lock = client.lock(args.name, timeout=args.timeout, wait=args.wait is None)
-        loop = asyncio.get_running_loop()
-        waiting = start_task(loop, lock.acquire())
-        loop.add_signal_handler(signal.SIGTERM, waiting.cancel)
-        await asyncio.wait([waiting])
-        if waiting.cancelled():  # It leaves the queue, so that nobody waits for its lease to end.
-            return 128 + signal.SIGTERM
-        waiting.result()
-        with _process_group() as group:
-            status = await _run_command(args.argv, lock, group, margin_s(ttl_s) / 2)
-        try:
-            await lock.release()
-        except LockLost as error:
-            echo(line(f"quorate: {error}"), error=True)
-            return status or 1
-    return status
-
-
-async def _run_command(argv: list[str], lock: Lock, group: int, grace_s: float) -> int:
-    """Run a command until it ends or the lock is lost, and return its status as a shell would."""
+    ttl_s = TTL_S if args.ttl is None else args.ttl
     loop = asyncio.get_running_loop()
-    for number in (signal.Signals[name] for name in FORWARDED):
-        if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
-            loop.add_signal_handler(number, _signal_group, group, number)
-    if lock.lost:
-        return 1
-    env = {**os.environ, "QUORATE_LOCK": lock.name, "QUORATE_LOCK_TOKEN": str(lock.token)}
-    try:
-        # uvloop cannot set the group. The caller's descriptors, as of `<(...)`, stay open.
-        command = subprocess.Popen(  # noqa: ASYNC220
-            argv, env=env, process_group=group, close_fds=False
-        )
-    except OSError as error:
-        echo(line(f"quorate: cannot run {argv[0]!r}: {error.strerror}"), error=True)
-        return 127 if isinstance(error, FileNotFoundError) else 126
-    ended = loop.run_in_executor(None, command.wait)
-    lost = start_task(loop, lock.wait_lost())
-    await asyncio.wait((ended, lost), return_when=asyncio.FIRST_COMPLETED)
-    lost.cancel()
-    if not ended.done():
-        _signal_group(group, signal.SIGTERM)
-        await asyncio.wait([ended], timeout=grace_s)
-        _signal_group(group, signal.SIGKILL)
-        command.kill()  # It may have left the group.
-    status = await ended
+    received: list[int] = []
+    async with AsyncExitStack() as stack:
+        command = stack.enter_context(closing(GuardedCommand()))
+
+        def open_client() -> Awaitable[Client]:
+            return stack.enter_async_context(connect(hosts, token=token, ca=ca, ttl=ttl_s))
+
+        def on_signal(number: int) -> None:
+            received.append(number)
+            if waiting.done():
+                command.forward(number)
+            else:  # It leaves the queue, so that nobody waits for its lease to end.
+                waiting.cancel()
+
+        timeout_s = args.timeout if args.wait is None else None
+        waiting = start_task(loop, take_lock(open_client, args.name, timeout_s))
+        for number in (signal.Signals[name] for name in FORWARDED):
+            if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
+                loop.add_signal_handler(number, on_signal, number)
+        await asyncio.wait([waiting])
+        if received:
+            status = -received[0]
+        else:
+            status = await _run_and_release(command, args.argv, *waiting.result())
+    if command.was_interrupted:
+        status = -signal.SIGINT
+    if -status in received:  # A shell ends its script only if the command has died of Ctrl-C.
+        signal.signal(-status, signal.SIG_DFL)
+        signal.raise_signal(-status)
     return status if status >= 0 else 128 - status
 
 
-def _signal_group(group: int, number: int) -> None:
-    with suppress(ProcessLookupError, PermissionError):  # Only zombies are left.
-        os.killpg(group, number)
+async def take_lock(
+    open_client: Callable[[], Awaitable[Client]], name: str, timeout_s: float | None
+) -> tuple[Lock, Lease]:
+    """Take the lock, and queue again after each outage. Without a timeout, make one attempt."""
+    client = None
+    outage = ""
+    try:
+        async with asyncio.timeout(timeout_s if timeout_s and timeout_s < math.inf else None):
+            while True:
+                try:
+                    client = client or await open_client()
+                    return await _acquire(client, name, wait=bool(timeout_s))
+                except (Unavailable, LeaseExpired) as error:
+                    if not timeout_s:
+                        raise
+                    if not outage:
+                        _report(f"still waiting for lock {name!r} after an error: {error}")
+                    outage = f": {error}"
+                await asyncio.sleep(RETRY_S)
+    except Held as error:
+        raise Problem(problem(error), HELD) from None
+    except Unavailable as error:
+        error.outcome = "not_applied"  # A late grant ends with its lease, and starts no command.
+        raise
+    except TimeoutError:
+        text = f"lock {name!r}: not granted within {timeout_s:g} s"
+    with suppress(Unavailable):
+        if client and (holders := await client.lock(name).holders(timeout=HOLDERS_WAIT_S)):
+            raise Problem(problem(Timeout(f"{text}; it is {in_words(holders)}")), HELD)
+    raise Timeout(text + outage)
 
 
-@contextmanager
-def _process_group() -> Generator[int]:
-    """Create a process group that has the terminal, and kill its processes after the block."""
-    # Job control would stop the renewals but not the command, or the reverse.
-    for number in (signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU):
-        signal.signal(number, signal.SIG_IGN)
-    argv = [sys.executable, "-I", "-S", "-c", GUARD]
-    pipe = subprocess.PIPE
-    with subprocess.Popen(argv, stdin=pipe, stdout=pipe, process_group=0) as guard:
-        assert guard.stdout is not None
-        guard.stdout.read(1)
-        has_terminal = False
-        with suppress(OSError):  # In a pipeline, another command may need the terminal.
-            is_piped = stat.S_ISFIFO(os.fstat(1).st_mode)
-            has_terminal = not is_piped and os.tcgetpgrp(0) == os.getpgrp()
-        try:
-            if has_terminal:
-                os.tcsetpgrp(0, guard.pid)
-            yield guard.pid
-        finally:
-            _signal_group(guard.pid, signal.SIGKILL)
-            if has_terminal:
-                with suppress(OSError):  # The terminal has hung up.
-                    os.tcsetpgrp(0, os.getpgrp())
+async def _acquire(client: Client, name: str, *, wait: bool) -> tuple[Lock, Lease]:
+    # `client.lock` waits for a day at most, after which a waiter would lose its place.
+    lock = Lock(client._claims, name, ttl=None, timeout=None, wait=wait)  # pyright: ignore[reportPrivateUsage]
+    await lock.acquire()
+    lease = lock._lease  # pyright: ignore[reportPrivateUsage]
+    if lease is None or lock.lost:
+        with suppress(LockLost):
+            await lock.release()
+        raise LeaseExpired(f"lock {name!r} was lost before the command could start")
+    return lock, lease
+
+
+async def _run_and_release(
+    command: GuardedCommand, argv: list[str], lock: Lock, lease: Lease
+) -> int:
+    variables = {"QUORATE_LOCK": lock.name, "QUORATE_LOCK_TOKEN": str(lock.token)}
+    status = await command.run(argv, variables, lease)
+    try:
+        await lock.release()
+    except LockLost as error:
+        _report(str(error))
+        return status or 1
+    if command.is_lost:
+        _report(f"lock {lock.name!r} is lost: its lease was renewed too late")
+        return status or 1
+    return status
+
+
+def _report(text: str) -> None:
+    with suppress(OSError):  # The terminal has hung up, or the pipe is closed.
+        echo(line(f"quorate: {text}"), error=True)

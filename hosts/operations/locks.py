@@ -203,7 +203,7 @@ def holding_of(kind: Kind, name: str, record: Any) -> Holding:
         Argument("argv", nargs="+", metavar="COMMAND", help="the command, after --"),
         Argument("--ttl", type=float, metavar="SECONDS", help="the lease's TTL (default: 10)"),
         "--no-wait:wait",
-        about="run a command while holding a lock; --timeout limits the wait for the lock",
+        about="run a command while holding a lock; --timeout limits the wait, and may be inf",
     ),
     timeout_s=WAIT_S,
 )

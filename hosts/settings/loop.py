@@ -4,9 +4,12 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from quorate.core.system import platform
+
 
 def loop_factory() -> Callable[[], asyncio.AbstractEventLoop] | None:
     """Return uvloop's loop factory, or None if uvloop is not installed."""
+    platform.reserve_standard_descriptors()  # before any loop opens descriptors of its own
     try:
         import uvloop
     except ImportError:

@@ -48,4 +48,5 @@ def json_text(value: object) -> str:
 
 def echo(text: str, *, error: bool = False, end: str = "\n") -> None:
     """Print escaped text and flush."""
-    print(lines(text), end=end, file=sys.stderr if error else sys.stdout, flush=True)
+    if stream := sys.stderr if error else sys.stdout:  # A closed stream is None.
+        print(lines(text), end=end, file=stream, flush=True)
