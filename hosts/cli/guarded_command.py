@@ -49,11 +49,14 @@ class GuardedCommand:
         elif not self._writer.is_closing():
             self._writer.write(encode(*message))
 
-    async def run(self, argv: Sequence[str], variables: Mapping[str, str], lease: Lease) -> int:
+    async def run(
+        self, argv: Sequence[str], variables: Mapping[str, str], lease: Lease
+    ) -> int | None:
         """Run the command with further environment variables, until all its processes have ended.
 
         Returns:
-            The command's exit status, or the negated number of the signal that ended it.
+            The command's exit status, or the negated number of the signal that ended it. None if
+            the guard has died.
         """
         tree = ProcessTree()  # If the guard is killed, its orphans come here.
         ours, theirs = socket.socketpair()
@@ -98,7 +101,7 @@ class GuardedCommand:
                 tree.kill()
             await cancel_and_wait([reporting])
         await asyncio.to_thread(guard.wait)
-        return -signal.SIGKILL if status is None else status
+        return status
 
     async def _report_renewals(self, lease: Lease) -> None:
         while True:

@@ -76,27 +76,45 @@ async def run(args: argparse.Namespace, address: str, token: str | None, ca: str
     if command.was_interrupted:
         status = -signal.SIGINT
     if -status in received:  # A shell ends its script only if the command has died of Ctrl-C.
-        signal.signal(-status, signal.SIG_DFL)
-        signal.raise_signal(-status)
+        die_of(-status)
     return status if status >= 0 else 128 - status
+
+
+def die_of(number: int) -> None:
+    """End this process with a signal. This returns only in a container's first process."""
+    signal.signal(number, signal.SIG_DFL)
+    signal.raise_signal(number)
 
 
 async def take_lock(
     open_client: Callable[[], Awaitable[Client]], name: str, timeout_s: float | None
 ) -> tuple[Lock, Lease]:
     """Take the lock, and queue again after each outage. Without a timeout, make one attempt."""
+    now = asyncio.get_running_loop().time
     client = None
     outage = ""
+
+    def start_timeout(at: float) -> None:
+        if timeout_s and timeout_s < math.inf and scope.when() is None:
+            scope.reschedule(at + timeout_s)
+
     try:
-        async with asyncio.timeout(timeout_s if timeout_s and timeout_s < math.inf else None):
+        async with asyncio.timeout(None) as scope:
             while True:
+                tried_at = now()
                 try:
                     client = client or await open_client()
-                    return await _acquire(client, name, wait=bool(timeout_s))
+                    # `client.lock` waits for a day at most, and a new claim would lose its place.
+                    claims = client._claims  # pyright: ignore[reportPrivateUsage]
+                    lock = Lock(claims, name, ttl=None, timeout=None, wait=bool(timeout_s))
+                    await asyncio.sleep(0)  # uvloop's clock stood still during the imports.
+                    start_timeout(now())  # A slow start must not use up a short timeout.
+                    return lock, await _acquire(lock)
                 except (Unavailable, LeaseExpired) as error:
                     if not timeout_s:
                         raise
-                    if not outage:
+                    start_timeout(tried_at)
+                    if not outage and now() < (scope.when() or math.inf):
                         _report(f"still waiting for lock {name!r} after an error: {error}")
                     outage = f": {error}"
                 await asyncio.sleep(RETRY_S)
@@ -113,16 +131,14 @@ async def take_lock(
     raise Timeout(text + outage)
 
 
-async def _acquire(client: Client, name: str, *, wait: bool) -> tuple[Lock, Lease]:
-    # `client.lock` waits for a day at most, after which a waiter would lose its place.
-    lock = Lock(client._claims, name, ttl=None, timeout=None, wait=wait)  # pyright: ignore[reportPrivateUsage]
+async def _acquire(lock: Lock) -> Lease:
     await lock.acquire()
     lease = lock._lease  # pyright: ignore[reportPrivateUsage]
     if lease is None or lock.lost:
         with suppress(LockLost):
             await lock.release()
-        raise LeaseExpired(f"lock {name!r} was lost before the command could start")
-    return lock, lease
+        raise LeaseExpired(f"lock {lock.name!r} was lost before the command could start")
+    return lease
 
 
 async def _run_and_release(
@@ -130,6 +146,9 @@ async def _run_and_release(
 ) -> int:
     variables = {"QUORATE_LOCK": lock.name, "QUORATE_LOCK_TOKEN": str(lock.token)}
     status = await command.run(argv, variables, lease)
+    if status is None:
+        _report("the command's guard process has died, so the command was killed")
+        status = -signal.SIGKILL
     try:
         await lock.release()
     except LockLost as error:

@@ -133,7 +133,7 @@ class Guard:
 
     def _start(self, argv: list[str], environment: dict[str, str], blocked: list[int]) -> None:
         """Fork the command, and let it begin once no signal to the caller's group can hit us."""
-        on_child = signal.signal(signal.SIGCHLD, lambda *_: None)
+        on_child = signal.signal(signal.SIGCHLD, lambda number, frame: None)
         gate, opener = os.pipe()
         if (command := os.fork()) == 0:
             try:

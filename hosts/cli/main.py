@@ -8,6 +8,7 @@ import argparse
 import sys
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
+lazy import signal
 
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.version import VERSION
@@ -16,7 +17,7 @@ from quorate.hosts.cli.client import Problem
 from quorate.hosts.cli.parser import build, parse
 from quorate.hosts.operations.formatting.escaping import echo, json_text
 from quorate.hosts.settings.interpreter import collector_paused
-lazy from quorate.hosts.cli import backup, certs, chat, dispatch, history_check, host
+lazy from quorate.hosts.cli import backup, certs, chat, dispatch, history_check, host, lock
 lazy from quorate.hosts.node import run_main
 lazy from quorate.hosts.operations.formatting import tables
 lazy from quorate.hosts.operations.problems import problem as problem_of
@@ -61,6 +62,8 @@ def main(argv: Sequence[str] | None = None, demo: Demo | None = None) -> int:
     except QuorateError as error:
         return _complain(args, problem_of(error), 2 if isinstance(error, UsageError) else 1)
     except KeyboardInterrupt:
+        if args.command == "lock":  # It had not begun to handle signals.
+            lock.die_of(signal.SIGINT)
         return INTERRUPTED
     except BrokenPipeError:
         sys.stderr.close()

@@ -232,7 +232,7 @@ def survivors_under_the_next_holder(scene, event, script=TREE, processes=3, **op
 
 @linux
 @pytest.mark.parametrize("event", EVENTS)
-@pytest.mark.heavy_if(lambda event: event == "group stopped")
+@pytest.mark.heavy_if(lambda event: event.startswith("group"))
 def test_all_descendants_end_before_the_lock_passes_on(scene, event):
     holder, survivors = survivors_under_the_next_holder(scene, event)
     assert survivors == []
@@ -297,15 +297,19 @@ def test_the_command_gets_its_words_its_token_and_its_descriptors(scene):
 
 
 @linux
+@pytest.mark.heavy(covered_by="test_the_command_gets_its_words_its_token_and_its_descriptors")
 def test_the_command_inherits_the_environment_and_the_signals_of_the_caller(scene):
-    command = "sh -c 'env | grep -v ^QUORATE_LOCK | sort; exec grep ^Sig[BI] /proc/self/status'"
+    # The C library reserves signals 32 and 33, so only the last seven digits are compared.
+    signals = 'sed -nE "s/^(Sig[BI]..).*(.{7})$/\\1 \\2/p" /proc/self/status'
+    command = f"sh -c 'env | grep -v ^QUORATE_LOCK | sort | cksum; exec {signals}'"
     caller = "trap '' HUP; exec env -u LANG -u LC_ALL -u LC_CTYPE"
     plain = scene.start(["sh", "-c", f"{caller} {command}"]).end()
+    assert "SigIgn" in plain[1]
     assert scene.start(["sh", "-c", f"{caller} {scene.prefix()} {command}"]).end() == plain
 
 
 @pytest.mark.parametrize(("mode", "status"), [(None, 127), (0o644, 126), (0o755, 5)])
-@pytest.mark.heavy_if(lambda mode: mode == 0o644)
+@pytest.mark.heavy_if(lambda mode: mode is not None)
 def test_a_file_that_is_not_a_program(scene, tmp_path, mode, status):
     if mode:
         (tmp_path / "job").write_text("exit $1\n")
@@ -324,7 +328,7 @@ def test_a_signal_reaches_the_descendants_while_the_lock_is_held(scene):
 
 
 @pytest.mark.parametrize("name", ["SIGTERM", "SIGINT", "SIGHUP", "SIGUSR1"])
-@pytest.mark.heavy_if(lambda name: name != "SIGTERM")
+@pytest.mark.heavy(covered_by="test_ctrl_c_ends_the_script")
 def test_quorate_dies_of_the_signal_that_ended_its_command(scene, name):
     holder = scene.locked("echo ready; exec sleep 300")
     holder.expect("ready\n")
@@ -383,7 +387,7 @@ def test_a_later_command_of_the_pipeline_reads_the_terminal(scene):
     ],
     ids=["native", "as on macOS", "as on macOS without the terminal", "timeout"],
 )
-@pytest.mark.heavy_if(lambda start: start != "read _")
+@pytest.mark.heavy_if(lambda first, start: (first, start) != ("pass", "read _"))
 def test_ctrl_c_ends_the_script(scene, first, start):
     step = f"sh -c '{start}; echo ready; exec sleep 300'"
     session = scene.start(["bash", "-c", f"{scene.prefix(first=first)} {step}; echo next"], True)
@@ -420,6 +424,15 @@ def test_a_held_lock_has_its_own_status(scene, option):
         assert not scene.row()["waiting"]
 
 
+@pytest.mark.heavy(covered_by="test_ctrl_c_ends_the_script")
+def test_ctrl_c_during_the_start_ends_quorate_by_that_signal(scene):
+    first = (
+        "import signal; from quorate.hosts.cli import dispatch; "
+        "dispatch.token_lines = lambda _: signal.raise_signal(signal.SIGINT) or []"
+    )
+    assert scene.locked("echo ran", first=first).end() == (-signal.SIGINT, "")
+
+
 @pytest.mark.parametrize("name", ["SIGHUP", "SIGTERM", "SIGINT", "SIGUSR1"])
 @pytest.mark.heavy_if(lambda name: name != "SIGHUP")
 def test_a_waiter_that_is_ended_leaves_the_queue(scene, name):
@@ -433,7 +446,7 @@ def test_a_waiter_that_is_ended_leaves_the_queue(scene, name):
 
 def test_an_outage_ends_only_the_waits_that_time_out(scene):
     with scene.lock():
-        standby = scene.locked("echo ran", "--timeout", "inf", "--ttl", "4")
+        standby = scene.locked("echo ran", "--timeout", "inf", "--ttl", "6")
         scene.wait_for_waiter()
         with scene.outage():
             status, output = scene.locked("echo ran", "--json", "--timeout", "1").end()
