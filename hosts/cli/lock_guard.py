@@ -200,6 +200,10 @@ class Guard:
                 os.kill(self._tree.command, signal.SIGKILL)
             self._status = os.waitstatus_to_exitcode(os.waitpid(self._tree.command, 0)[1])
         self._reap()
+        while self._tree.is_complete and platform.has_children():  # Unlike a scan, this is exact.
+            time.sleep(POLL_S)  # tidy-ok: real processes
+            self._tree.kill()
+            self._reap()
         self._return_terminal()
 
     def _kill_leftovers(self) -> None:
@@ -240,6 +244,8 @@ def _execute(argv: list[str], environment: dict[str, str], blocked: list[int]) -
     signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
     try:
         try:
+            if not argv[0]:  # as from an unset variable
+                raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
             os.execvpe(argv[0], argv, environment)
         except OSError as error:
             if error.errno != errno.ENOEXEC:

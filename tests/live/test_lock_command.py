@@ -319,6 +319,12 @@ def test_a_file_that_is_not_a_program(scene, tmp_path, mode, status):
     assert scene.row() is None
 
 
+@pytest.mark.heavy(covered_by="test_a_file_that_is_not_a_program")
+def test_an_empty_command_is_missing(scene):
+    status, output = scene.start(scene.argv("--", "")).end()
+    assert (status, "cannot run ''" in output) == (127, True)
+
+
 def test_a_signal_reaches_the_descendants_while_the_lock_is_held(scene):
     holder = scene.locked("trap 'exit 9' TERM; sh -c 'echo ready; exec sleep 300'")
     holder.expect("ready\n")
