@@ -168,7 +168,7 @@ class Guard:
             if group_has_it and process.group == self._group:
                 return False
             is_command = process.id == self._tree.command
-            return is_command or (is_for_all and process.session == self._session)
+            return is_command or (is_for_all and self._is_attached(process))
 
         if is_for_all or self._tree.is_complete:
             self._tree.send(number, needs_it)
@@ -210,10 +210,14 @@ class Guard:
         """Kill what the command has left, except the processes of other sessions."""
         until = platform.elapsed_s() + min(DETACH_WAIT_S, self._left_s())
         while platform.elapsed_s() < until and self._tree.is_complete:
-            if not self._tree.send(0, lambda it: it.is_busy and it.session == self._session):
+            if not self._tree.send(0, lambda it: it.is_busy and self._is_attached(it)):
                 break
             time.sleep(POLL_S)  # tidy-ok: real processes
-        self._tree.kill(lambda process: process.session == self._session)
+        self._tree.kill(self._is_attached)
+
+    def _is_attached(self, process: platform.Process) -> bool:
+        """Return whether a process is in the caller's session, or in one that the command leads."""
+        return process.session in (self._session, self._tree.command)
 
     def _lend_terminal(self, stopped_by: int) -> None:
         """Continue the command's own group after job control has stopped it."""

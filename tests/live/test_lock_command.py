@@ -255,6 +255,15 @@ def test_injected_bug_in_the_guard_leaves_survivors(scene, event, bug):
     assert survivors_under_the_next_holder(scene, event, first=in_guard(bug))[1]
 
 
+@linux
+def test_the_session_that_the_command_itself_starts_is_no_daemon(scene):
+    holder = scene.start(scene.argv("--", "setsid", "sh", "-c", f"{STUBBORN}; true"))
+    holder.read_process_ids(1)
+    holder.process.terminate()
+    with scene.lock():
+        assert holder.survivors() == []
+
+
 def test_without_adoption_the_process_group_ends(scene):
     script = f"({STUBBORN} &); exec {STUBBORN}"
     assert not survivors_under_the_next_holder(scene, "killed", script, 2, first=AS_ON_MACOS)[1]
