@@ -174,7 +174,8 @@ class Voters:
                     )
                 voters = sum(member.role != "learner" for member in configuration.members)
                 is_needed = voters < self.records.target and not self.records.get(LEARNER + host_id)
-                role = "staging" if is_needed or self.records.get(VOTED + host_id) else "learner"
+                gets_vote_back = self.records.get(VOTED + host_id) and not self.records.rule[0]
+                role = "staging" if is_needed or gets_vote_back else "learner"
                 await self._change(Change("add", host_id, address, role))
             if ticket not in tickets:
                 used = [*tickets, ticket][-TICKETS_MAX:]

@@ -108,6 +108,12 @@ async def test_a_rolling_restart_keeps_five_voters(injected, monkeypatch):
                 await cluster.restart(host_id)
                 await asyncio.sleep(4)
         assert len(cluster.hosts["e"].configuration.voters) == (3 if injected else 5)
+        if not injected:
+            await cluster.stop_host("a")
+            await cluster.hosts["e"].members.keep_voters(3)
+            await (await cluster.restart("a")).ready(30)
+            await asyncio.sleep(2)
+            assert roles(cluster.hosts["e"]) == "bcde/a"
 
 
 @pytest.mark.parametrize("injected", [False, True])
