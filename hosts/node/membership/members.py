@@ -218,7 +218,7 @@ class Members(PublicApi):
             raise NotCommitted(f"the members were not changed: {error}") from error
 
     async def promote(self, host_id: str, **change: Unpack[WriteKeywords]) -> Member:
-        """Promote a learner to a voter.
+        """Promote a learner to a voter. For a host that votes already, this changes nothing.
 
         Args:
             host_id: The ID of the learner.
@@ -232,14 +232,17 @@ class Members(PublicApi):
             Unavailable: The cluster did not answer in time. `outcome` says whether the change may
                 have happened.
         """
-        comes_again = change.get("request_id") is not None or change.get("retry") is not None
 
         async def attempt(left_s: float) -> Member:
-            present = self.get(host_id)
-            if not comes_again or present is None or present.role != "voter":
-                await self._record_choice(host_id, left_s, is_chosen=False)
-                await self._change(Change("promote", host_id), left_s)
-            return await self._wait_role(host_id, "voter", left_s)
+            left = loop_countdown(left_s)
+            await self._record_choice(host_id, left_s, is_chosen=False)
+            try:
+                await self._change(Change("promote", host_id), left())
+            except MembershipRefused:  # the leader may have promoted it by itself
+                await self._group.read_point("linearizable", left())
+                if not self._runtime.configuration.is_voter(host_id):
+                    raise
+            return await self._wait_role(host_id, "voter", left())
 
         return await self._again(attempt, change)
 

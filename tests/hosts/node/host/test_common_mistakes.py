@@ -140,7 +140,9 @@ async def test_a_method_and_its_arguments_instead_of_a_call(tmp_path: Path) -> N
 
 
 @pytest.mark.quorate(hosts=3, virtual=True, seeds=1)
-async def test_promoting_a_voter_is_refused_also_for_the_leader(quorate_cluster):
+async def test_promoting_a_voter_changes_nothing_also_for_the_leader(quorate_cluster):
     for name, host in quorate_cluster.hosts.items():
-        with pytest.raises(quorate.MembershipRefused, match="votes already"):
-            await host.members.promote(name)
+        assert await host.members.promote(name) == host.members.get(name)
+        assert host.configuration.voters == tuple(quorate_cluster.hosts)
+        with pytest.raises(quorate.MembershipRefused):
+            await host.members.promote("stranger")
