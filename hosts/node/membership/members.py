@@ -618,6 +618,10 @@ class Members(PublicApi):
         def done(error: Exception | None) -> None:
             if isinstance(error, NotLeader) and kind == "readdress" and host_id == peer:
                 self._moved[peer] = address  # this host may reach the leader when the peer cannot
+            if error is None and kind == "remove" and self._me != peer == host_id:
+                # It can no longer delete its own records.
+                forget = forget_host(self._runtime, peer, CHANGE_TIMEOUT_S, has_left=False)
+                self._runtime.tasks.spawn(forget)
             _answer(reply, error)
 
         self._runtime.raft.change_members(change, done)

@@ -87,6 +87,9 @@ async def test_one_voter_keeps_its_learner_and_is_healthy():
         await a.members.add("b", "b:1", role="learner")
         await asyncio.sleep(5)
         assert (roles(a), await problems(a)) == ("a/b", [])
+        await cluster.hosts["b"].leave()
+        await asyncio.sleep(2)
+        assert a.members.voters.records.get(members.LEARNER + "b") is None
 
 
 @pytest.mark.parametrize("injected", [False, True])
