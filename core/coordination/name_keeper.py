@@ -219,6 +219,9 @@ class NameKeeper:
             if why:
                 self._obstacle = Timeout(f"the health check of the name {name!r} {why}")
             contrary = contrary + 1 if self._is_healthy == bool(why) else 0
+            if not why and 0 < contrary < successes:
+                passed = f"has passed only {contrary} of {successes} times"
+                self._obstacle = Timeout(f"the health check of the name {name!r} {passed}")
             if why and self._is_healthy and not checking.done():
                 # A check that hangs in a thread is not repeated, so its time counts as failures.
                 await asyncio.wait([checking], timeout=(failures - contrary) * HEALTH_CHECK_S)

@@ -132,6 +132,8 @@ async def test_the_thresholds_of_a_check_count_its_results_in_a_row(cluster, a, 
     assert await binding(b) is not None
     await pause(2)
     assert await binding(b) is None
+    with pytest.raises(quorate.Timeout, match="passed only 4 of 9 times"):
+        await a.registry.keep_registered("slow", 1, check=object, success_threshold=9, timeout=3.5)
     for wrong in ({"failure_threshold": 0, "check": check}, {"success_threshold": 2}):
         with pytest.raises(quorate.UsageError, match="threshold"):
             await a.registry.keep_registered("other", "a:1", **wrong)
