@@ -60,7 +60,8 @@ class Numbers:
             if self._given < number <= self._last:  # the replay has got this block back too
                 self._given = number
             return number
-        # A replay would get a used block back, which only the body's own generator may have.
+        # A generator that the body has made is new in each replay, so its blocks are recorded. One
+        # that other code shares must never get a recorded block, whose numbers are in use.
         with nullcontext() if caller is self._creator else unrecorded():
             return await self._next(timeout)
 

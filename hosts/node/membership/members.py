@@ -40,7 +40,7 @@ from quorate.hosts.node.membership.joining import JoinRequests
 from quorate.hosts.node.membership.leader_requests import CHANGE, RETRY_S, ask_change, ask_leader
 from quorate.hosts.node.membership.replica_coverage import POLL_S
 from quorate.hosts.node.membership.store_handover import HandOver, wait_for_share
-from quorate.hosts.node.membership.voter_records import LEARNER, RULE_KEY, VACATED_KEY
+from quorate.hosts.node.membership.voter_records import HAS_REMOVED_VOTER, LEARNER, RULE_KEY
 from quorate.hosts.node.membership.voters import Voters
 from quorate.hosts.node.membership.work_handover import WorkHandOver
 from quorate.hosts.node.runtime.runtime import Runtime
@@ -318,7 +318,7 @@ class Members(PublicApi):
                 record = {**leaving, "removed": True}
                 await self._kv.put(LEAVING + host_id, record, timeout=max(RETRY_S, left()))
             if (member := self.get(host_id)) and member.role != "learner":
-                await self._record(VACATED_KEY, True, max(RETRY_S, left()))
+                await self._record(HAS_REMOVED_VOTER, True, max(RETRY_S, left()))
             await self._change(Change("remove", host_id, force=force), left())
         except QuorateError:
             self.work.after_failed_removal(host_id)

@@ -10,7 +10,7 @@ from quorate.core.group.group import Group
 from quorate.core.raft.members import Configuration
 
 RULE_KEY: Final = "voters"
-VACATED_KEY: Final = "vacated"
+HAS_REMOVED_VOTER: Final = "has-removed-voter"
 """Exists once a voter has been removed. Until then, an operator may have chosen any learner."""
 LEARNER: Final = "learner/"
 """By host: an operator has added it as a learner."""

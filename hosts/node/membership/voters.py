@@ -26,8 +26,8 @@ from quorate.hosts.node.bootstrap.addresses import check_dialled
 from quorate.hosts.node.membership.former_members import LEAVING, REPLACED_BY, forget_host
 from quorate.hosts.node.membership.leader_requests import ask_change
 from quorate.hosts.node.membership.voter_records import (
+    HAS_REMOVED_VOTER,
     LEARNER,
-    VACATED_KEY,
     VOTED,
     ZONE,
     VoterRecords,
@@ -138,7 +138,7 @@ class Voters:
         if not self._group.leads:
             return None
         count, silent_s = self.records.rule
-        if not count and not self.records.get(VACATED_KEY):
+        if not count and not self.records.get(HAS_REMOVED_VOTER):
             return None
         silent_s = silent_s or math.inf  # without a rule, every voter counts
         voters = self._runtime.configuration.voters

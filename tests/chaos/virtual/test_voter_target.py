@@ -28,7 +28,7 @@ async def problems(host):
 async def test_a_learner_gets_the_vote_of_a_removed_host(injected, monkeypatch):
     """Injected bug: the removal is not recorded."""
     if injected:
-        monkeypatch.setattr(members, "VACATED_KEY", "unknown")
+        monkeypatch.setattr(members, "HAS_REMOVED_VOTER", "unknown")
     async with VirtualCluster.local(3) as cluster:
         a = cluster.hosts["a"]
         for host_id in "de":
