@@ -155,7 +155,7 @@ async def poll(piece):
 
 def slow_poison_beside_short_attempts():
     with Farm(1, ["step:poison"], cls=Polling) as farm:
-        farm.takes_s["step:poison"] = 2.5
+        farm.takes_s["step:poison"] = 4.5
         farm.submit("step:polling")
         poison_among_innocents(farm, ["step:poison"], [])
         assert farm.crashed["step:poison"] == 5
