@@ -382,8 +382,8 @@ async def send_backup(http: Request, call: Call, request: BackupRequest) -> web.
                     SIZE_HEADER: str(backup.size_bytes),
                 }
             )
-            await http.add_headers(response).prepare(http)
             with suppress(ConnectionError):
+                await http.add_headers(response).prepare(http)
                 try:
                     async for data in backup.frames():
                         await response.write(data)
