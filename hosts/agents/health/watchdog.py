@@ -54,7 +54,8 @@ class LoopStall(NamedTuple):
         where = self.where or "no Python code could run: a call outside of Python, or a pause"
         text = f"{who} blocked the event loop for {self.seconds:.2f} s ({where})"
         return (
-            f"{text}; use @quorate.blocking() to run a blocking method in a thread"
+            f"{text}; use @quorate.blocking() to run a blocking method in a thread, or await "
+            "asyncio.sleep(0) now and then in a long loop"
             if self.agent
             else text
         )
