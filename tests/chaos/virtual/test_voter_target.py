@@ -47,7 +47,6 @@ async def test_a_learner_gets_the_vote_of_a_removed_host(injected, monkeypatch):
 
 @pytest.mark.parametrize("count", [0, 3])
 @pytest.mark.parametrize("injected", [False, True])
-@pytest.mark.heavy_if(lambda count, injected: count and not injected)
 async def test_a_learner_that_an_operator_has_chosen_is_skipped(count, injected, monkeypatch):
     """Injected bug: the choice is not recorded."""
     if injected:
