@@ -29,7 +29,11 @@ from tests.hosts.runs.test_recorded_reads import (
 from tests.readme import api
 from tests.scenarios import run_scenario
 
-pytestmark = [pytest.mark.slow, pytest.mark.runner(run=run_scenario, timeout_s=2000)]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.usefixtures("quick_unloading"),
+    pytest.mark.runner(run=run_scenario, timeout_s=2000),
+]
 
 
 async def followed(host, read):

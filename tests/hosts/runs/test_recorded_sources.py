@@ -9,7 +9,11 @@ from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.test_recorded_reads import CODE, SEEN, UNLOADED_S, Shop, cluster_of, start
 from tests.scenarios import run_scenario
 
-pytestmark = [pytest.mark.slow, pytest.mark.runner(run=run_scenario, timeout_s=2000)]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.usefixtures("quick_unloading"),
+    pytest.mark.runner(run=run_scenario, timeout_s=2000),
+]
 
 
 async def replay(run):
